@@ -229,9 +229,9 @@ Count a list of ids for one tenant:
     /// The command shows what would go, and asks. An erased tenant counts 0, leaves the lists, and
     /// its items are refused. In a cluster its name cannot come back. A key needs the scope delete.
     Erase(EraseArgs),
-    /// Remove the items of erased tenants from the disks now.
+    /// Remove erased tenants, or also voided readings, from the disks now.
     ///
-    /// Every counter rewrites the files that have such items, while the service runs. The exit
+    /// Every counter rewrites the files that have such data, while the service runs. The exit
     /// status is 0 only if all have done so. Ctrl-C ends only the waiting. The names of the tenants
     /// remain, and so do backups and the queues of counters that are down.
     Purge(PurgeArgs),

@@ -132,6 +132,35 @@ impl PublicClient {
         self.take_back(self.http.get(url)).await
     }
 
+    /// Like [`Self::begin_purge`], and also removes voided readings and versions that count in no
+    /// meter.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn begin_readings_purge(&self) -> Result<PurgeStatus, ClientError> {
+        let url = endpoint(&self.base, "purge?readings=true")?;
+        let mut begun = self.take_back(self.http.post(url)).await;
+        if let Err(ClientError::Refused {
+            status: 400,
+            detail,
+            ..
+        }) = &mut begun
+        {
+            *detail += " If the service is of release 0.5 or earlier, upgrade it.";
+        }
+        begun
+    }
+
+    /// Like [`Self::purge_status`], but a counter that has not purged readings since its start has
+    /// a problem.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn readings_purge_status(&self) -> Result<PurgeStatus, ClientError> {
+        let url = endpoint(&self.base, "purge?readings=true")?;
+        self.take_back(self.http.get(url)).await
+    }
+
     async fn change<T: DeserializeOwned>(
         &self,
         route: Route,

@@ -1,4 +1,4 @@
-//! How far a store is with removing the keys of erased tenants from its files.
+//! How far a store is with removing erased tenants and stale readings from its files.
 //!
 //! Invariant: a purge that does not run and has no problem has finished, or had nothing to do.
 
@@ -13,6 +13,9 @@ pub struct PurgeProgress {
     pub keys_left: u64,
     /// Why it ended before it was done.
     pub problem: Option<String>,
+    /// Whether a purge of readings has begun since the store was opened, and has not failed.
+    #[serde(default)]
+    pub readings: bool,
 }
 
 impl PurgeProgress {

@@ -53,6 +53,9 @@ const ABANDONED_GRACE: Duration = Duration::from_millis(100);
 /// Timeout for a snapshot to begin, and for each part of it.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// How an earlier release refuses a kind of request that it does not know.
+const UNKNOWN_REQUEST: &str = "unknown variant";
+
 /// A counter that is queried over HTTP.
 pub struct RemoteCounter {
     name: CounterName,
@@ -304,7 +307,11 @@ impl Replica for RemoteCounter {
     fn erasure(&self, request: ErasureRequest) -> BoxFuture<'_, Result<ErasureReply, QueryError>> {
         let sent = Sent::Post(request.encode().into());
         let reply = self.address.ask(ERASURE_PATH, sent, ERASURE_TIMEOUT);
-        reply.map(|it| it.map_err(RequestFailure::into)).boxed()
+        let explained = |failure: RequestFailure| match failure.into() {
+            QueryError::Unreachable(why) if why.contains(UNKNOWN_REQUEST) => QueryError::Unknown,
+            error => error,
+        };
+        reply.map(move |reply| reply.map_err(explained)).boxed()
     }
 
     fn growth(&self) -> BoxFuture<'_, Result<Growth, QueryError>> {

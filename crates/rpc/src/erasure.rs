@@ -42,6 +42,8 @@ pub enum ErasureRequest {
     /// The same, and gives this name back at the end. Only the counter of a service that runs alone
     /// does that.
     Reopen(TenantName),
+    /// Like `Purge`, and also removes the versions of readings that no longer count.
+    PurgeReadings,
     /// Only reports.
     Progress,
 }

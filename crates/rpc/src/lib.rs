@@ -197,7 +197,7 @@ pub enum QueryError {
     #[error("the counter's store can't be read: {0}")]
     Store(String),
     /// The counter's release does not know the query.
-    #[error("the counter's release does not know this query")]
+    #[error("the counter's release does not know this request; upgrade it")]
     #[serde(skip)]
     Unknown,
 }

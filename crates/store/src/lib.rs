@@ -213,6 +213,15 @@ pub trait Store: Send + 'static {
         ))
     }
 
+    /// Like [`purge`](Self::purge), and also removes the versions of readings that count in no
+    /// meter, with the id texts of voided readings. No answer changes.
+    ///
+    /// # Errors
+    /// The same.
+    fn purge_readings(&mut self) -> Result<(), StoreError> {
+        self.purge(None)
+    }
+
     /// Checks whether the store is usable. A failure in the background or in a reader is reported
     /// here immediately, not only at the next commit.
     ///

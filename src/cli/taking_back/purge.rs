@@ -1,4 +1,4 @@
-//! `headcount purge`: removes the keys of erased tenants from the files of all counters.
+//! `headcount purge`: removes erased tenants, and stale readings, from the files of all counters.
 //!
 //! Invariant: a counter has purged only if it began, and then ended without a problem. A later
 //! answer does not clear a problem, because it may tell of an earlier purge.
@@ -23,9 +23,18 @@ const NOTICE_EVERY: Duration = Duration::from_secs(10);
 /// Part of the problem of a store whose purge lacks space.
 const NO_ROOM: &str = "it lacks about";
 
+const PURGED_TENANTS: &str = "Purged the erased tenants, if any. Earlier backups still have them.\n\
+    Voided and corrected readings may remain on disk; purge --readings removes them.\n";
+const PURGED_READINGS: &str = "Purged the erased tenants, voided readings and replaced versions.\n\
+    Earlier backups and closings still have them.\n";
+
 /// The arguments of `headcount purge`.
 #[derive(Debug, Args)]
 pub struct PurgeArgs {
+    /// Also remove voided readings, and corrected versions that count in no meter. This rewrites
+    /// all readings, so a counter may need as much free disk space as one partition takes.
+    #[arg(long)]
+    pub readings: bool,
     /// The coordinator.
     #[command(flatten)]
     pub node: UrlArgs,
@@ -66,7 +75,7 @@ pub async fn purge(args: &PurgeArgs) -> Result<bool, PurgeError> {
         true => ProgressBar::new_spinner(),
         false => ProgressBar::hidden(),
     };
-    let counters = follow_rounds(&client, args.retry, &progress).await;
+    let counters = follow_rounds(&client, args, &progress).await;
     progress.finish_and_clear();
     let counters = counters?;
     let (stores, mut purged) = (counters.len(), 0);
@@ -80,24 +89,26 @@ pub async fn purge(args: &PurgeArgs) -> Result<bool, PurgeError> {
             None => purged += 1,
         }
     }
-    match purged == stores && stores > 0 {
-        true => Ok(print(
-            "Purged. Earlier backups still have the erased tenants.\n",
-        )),
-        false => Err(PurgeError::Incomplete { purged, stores }),
+    if purged < stores || stores == 0 {
+        return Err(PurgeError::Incomplete { purged, stores });
     }
+    Ok(print(if args.readings {
+        PURGED_READINGS
+    } else {
+        PURGED_TENANTS
+    }))
 }
 
 /// Purges again as long as fewer partitions lack space: they may share a disk with others that have
 /// freed some since.
 async fn follow_rounds(
     client: &PublicClient,
-    retry: RetryArgs,
+    args: &PurgeArgs,
     progress: &ProgressBar,
 ) -> Result<Vec<CounterPurge>, ClientError> {
     let mut lacked = usize::MAX;
     loop {
-        let counters = follow(client, retry, progress).await?;
+        let counters = follow(client, args, progress).await?;
         let lacking = counters.iter().filter(|it| lacks_space(it)).count();
         if lacking == 0 || lacking >= lacked {
             return Ok(counters);
@@ -114,11 +125,25 @@ fn lacks_space(counter: &CounterPurge) -> bool {
 /// Returns how the purge ended at each counter.
 async fn follow(
     client: &PublicClient,
-    retry: RetryArgs,
+    args: &PurgeArgs,
     progress: &ProgressBar,
 ) -> Result<Vec<CounterPurge>, ClientError> {
     progress.set_message("waiting for the counters to begin");
-    let begun = retried(retry, print_error, async || client.begin_purge().await).await?;
+    let begin = async || {
+        if args.readings {
+            client.begin_readings_purge().await
+        } else {
+            client.begin_purge().await
+        }
+    };
+    let status = async || {
+        if args.readings {
+            client.readings_purge_status().await
+        } else {
+            client.purge_status().await
+        }
+    };
+    let begun = retried(args.retry, print_error, begin).await?;
     let (mut counters, mut pause, mut noticed_at) = (begun.counters, POLL_MIN, None::<Instant>);
     while counters.iter().any(is_purging) {
         let purging = counters.iter().filter(|it| is_purging(it));
@@ -134,7 +159,7 @@ async fn follow(
         progress.tick();
         tokio::time::sleep(pause).await;
         pause = POLL_MAX.min(2 * pause);
-        let now = retried(retry, print_error, async || client.purge_status().await).await?;
+        let now = retried(args.retry, print_error, &status).await?;
         update(&mut counters, &now.counters);
     }
     Ok(counters)

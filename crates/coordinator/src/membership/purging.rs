@@ -111,7 +111,7 @@ async fn ask(
             )));
         }
         if !has_read || !status.is_whole() {
-            let why = "it is behind or catching up, and may not know all erased tenants";
+            let why = "it is behind or catching up, and may not know all erased tenants and voids";
             return Ok(PurgeProgress::failed(why.to_owned()));
         }
     }

@@ -265,6 +265,18 @@ impl PartitionedCoordinator {
     /// # Errors
     /// If a node is not upgraded, or the log takes no barrier or no mark that a partition lacks.
     pub async fn purge(&self) -> Result<Vec<CounterPurge>, WriteError> {
+        self.begin_purge(&ErasureRequest::Purge).await
+    }
+
+    /// Like [`Self::purge`], and also removes the versions of readings that no longer count.
+    ///
+    /// # Errors
+    /// The same.
+    pub async fn purge_readings(&self) -> Result<Vec<CounterPurge>, WriteError> {
+        self.begin_purge(&ErasureRequest::PurgeReadings).await
+    }
+
+    async fn begin_purge(&self, request: &ErasureRequest) -> Result<Vec<CounterPurge>, WriteError> {
         self.check_format(VERSION_DELETIONS)?;
         // The purge may free the space for a mark that a full partition lacks.
         let refused = match self.complete_erasures().await {
@@ -276,7 +288,7 @@ impl PartitionedCoordinator {
             let limit = writer.options.accept_timeout;
             let barriers = tokio::time::timeout(limit, writer.append_barriers()).await;
             let barriers = barriers.unwrap_or(Err(WriteError::TimedOut))?;
-            Ok(members.ask_all(&ErasureRequest::Purge, barriers).await)
+            Ok(members.ask_all(request, barriers).await)
         });
         let begun: Result<_, _> = join_all(begun).await.into_iter().collect();
         refused.and(begun).map(|it| self.by_partition(it))

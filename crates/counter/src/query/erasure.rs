@@ -12,9 +12,17 @@ use headcount_model::{PurgeProgress, TenantName};
 use headcount_rpc::{ERASED_PAGE_MAX, ErasureReply, ErasureRequest};
 use headcount_store::StoreReader;
 
-/// Starts a purge, optionally reopening a tenant name. The error says why it cannot start.
+/// What a purge removes.
+pub(crate) enum PurgeOf {
+    /// Erased tenants. The name, if any, is reopened afterwards.
+    Tenants(Option<TenantName>),
+    /// Erased tenants, and the versions of readings that no longer count.
+    Readings,
+}
+
+/// Starts a purge. The error says why it cannot start.
 pub(crate) type BeginPurge =
-    Arc<dyn Fn(Option<TenantName>) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+    Arc<dyn Fn(PurgeOf) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
 
 impl<R: StoreReader> LocalCounter<R> {
     pub(super) async fn reply(&self, request: ErasureRequest) -> ErasureReply {
@@ -26,8 +34,11 @@ impl<R: StoreReader> LocalCounter<R> {
                 tenants.extend(erased.take(ERASED_PAGE_MAX).cloned());
                 Ok(())
             }
-            ErasureRequest::Purge => (self.begin_purge)(None).await,
-            ErasureRequest::Reopen(name) if self.is_alone => (self.begin_purge)(Some(name)).await,
+            ErasureRequest::Purge => (self.begin_purge)(PurgeOf::Tenants(None)).await,
+            ErasureRequest::PurgeReadings => (self.begin_purge)(PurgeOf::Readings).await,
+            ErasureRequest::Reopen(name) if self.is_alone => {
+                (self.begin_purge)(PurgeOf::Tenants(Some(name))).await
+            }
             ErasureRequest::Reopen(_) => Err("a counter of a cluster reopens no name".to_owned()),
             ErasureRequest::Progress => Ok(()),
         };

@@ -7,9 +7,10 @@ use thiserror::Error;
 use tokio::sync::{mpsc, oneshot};
 
 use super::{CounterError, CounterTask};
+use crate::query::erasure::PurgeOf;
 use crate::snapshot::Part;
 use headcount_log::Deliveries;
-use headcount_model::{GroupKind, GroupName, ItemHash, Position, TenantName};
+use headcount_model::{GroupKind, GroupName, ItemHash, Position};
 use headcount_store::{Store, StoreError};
 
 /// Items per command while a snapshot is ingested.
@@ -37,7 +38,7 @@ pub(crate) enum Command {
     /// Begins a checkpoint of everything that is committed.
     Checkpoint,
     /// Starts a purge. If a tenant is given, its name is reopened when the purge ends.
-    Purge(Option<TenantName>),
+    Purge(PurgeOf),
     /// Ends the task.
     Stop,
 }
@@ -127,7 +128,8 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
             }
             Command::Abandon => self.store.abandon_ingest(),
             Command::Checkpoint => self.store.checkpoint()?,
-            Command::Purge(reopen) => self.store.purge(reopen.as_ref())?,
+            Command::Purge(PurgeOf::Readings) => self.store.purge_readings()?,
+            Command::Purge(PurgeOf::Tenants(reopen)) => self.store.purge(reopen.as_ref())?,
             Command::Stop => {}
         }
         Ok(())

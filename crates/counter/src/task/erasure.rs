@@ -11,9 +11,9 @@ use crate::query::erasure::BeginPurge;
 
 impl CounterControl {
     pub(super) fn into_purger(self) -> BeginPurge {
-        Arc::new(move |reopen| {
+        Arc::new(move |what| {
             let control = self.clone();
-            let begun = async move { control.send(Command::Purge(reopen)).await };
+            let begun = async move { control.send(Command::Purge(what)).await };
             begun.map(|it| it.map_err(|why| why.to_string())).boxed()
         })
     }

@@ -135,7 +135,8 @@ mod tests {
     use crate::request::params::{
         ALL_METER_PARAMS, ALL_METERS_PARAMS, ALL_USAGE_PARAMS, BY_ID_PARAMS, COHORTS_PARAMS,
         COUNT_PARAMS, COUNTS_PARAMS, ERASE_PARAMS, EVENTS_PARAMS, ITEM_PARAMS, LIST_PARAMS,
-        METER_PARAMS, POST_PARAMS, READINGS_PARAMS, READY_PARAMS, TENANTS_PARAMS, USAGE_PARAMS,
+        METER_PARAMS, POST_PARAMS, PURGE_PARAMS, READINGS_PARAMS, READY_PARAMS, TENANTS_PARAMS,
+        USAGE_PARAMS,
     };
 
     fn description() -> Value {
@@ -245,6 +246,7 @@ mod tests {
                 "/items/{tenant}/count" => COUNT_PARAMS,
                 "/items/{tenant}/ids/{id}" if method == "get" => ITEM_PARAMS,
                 "/tenants/{tenant}" | "/tenants/growing" if method == "delete" => ERASE_PARAMS,
+                "/purge" => PURGE_PARAMS,
                 "/counts" => COUNTS_PARAMS,
                 "/tenants" => TENANTS_PARAMS,
                 "/readyz" => READY_PARAMS,

@@ -7,15 +7,26 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use serde::Serialize;
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 
 use crate::app::App;
-use crate::error::Problem;
+use crate::error::{PROBLEM_JSON, Problem};
 use crate::request::grant::Grant;
-use crate::request::params::QueryParams;
+use crate::request::params::{PURGE_PARAMS, QueryParams};
 use crate::response::{Whole, json};
 use headcount_coordinator::CounterPurge;
 use headcount_model::Partition;
+
+/// Which purge is meant.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Query)]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+struct PurgeParams {
+    /// If `true`, the purge also removes voided readings, and versions that count in no meter. Give
+    /// it to `GET /purge` too, which then reports a counter that has restarted meanwhile.
+    #[param(nullable = false)]
+    readings: Option<bool>,
+}
 
 /// The state of the last purge.
 #[derive(Debug, Serialize, ToSchema)]
@@ -57,6 +68,7 @@ pub(crate) struct PurgingCounter {
     post,
     path = "/purge",
     tag = "taking back",
+    params(PurgeParams),
     responses(
         (status = 200, description = "The counters were asked.", body = PurgeAnswer),
         super::ChangeProblems,
@@ -69,9 +81,15 @@ pub(crate) async fn post_purge(
     query: QueryParams,
 ) -> Result<Whole, Problem> {
     check_unrestricted(&grant)?;
-    query.none()?;
-    let counters = app.coordinator.purge().await.map_err(Problem::of_change)?;
-    tracing::info!("purge requested");
+    query.only(PURGE_PARAMS)?;
+    let (readings, coordinator) = (query.flag("readings")?, &app.coordinator);
+    let begun = if readings {
+        coordinator.purge_readings().await
+    } else {
+        coordinator.purge().await
+    };
+    let counters = begun.map_err(Problem::of_change)?;
+    tracing::info!(readings, "purge requested");
     Ok(answer(counters))
 }
 
@@ -80,14 +98,35 @@ pub(crate) async fn post_purge(
     get,
     path = "/purge",
     tag = "taking back",
+    params(PurgeParams),
     responses(
         (status = 200, description = "The state of the last purge.", body = PurgeAnswer),
+        (
+            status = 400,
+            description = "`readings` is neither true nor false.",
+            body = Problem,
+            content_type = PROBLEM_JSON,
+        ),
         super::KeyProblems,
     ),
 )]
-pub(crate) async fn get_purge(State(app): State<Arc<App>>, grant: Grant) -> Result<Whole, Problem> {
+pub(crate) async fn get_purge(
+    State(app): State<Arc<App>>,
+    grant: Grant,
+    query: QueryParams,
+) -> Result<Whole, Problem> {
     check_unrestricted(&grant)?;
-    Ok(answer(app.coordinator.purge_progress().await))
+    let (readings, mut counters) = (
+        query.flag("readings")?,
+        app.coordinator.purge_progress().await,
+    );
+    for CounterPurge { progress, .. } in &mut counters {
+        if readings && !progress.readings {
+            let why = "no purge of readings has finished since its start";
+            progress.problem.get_or_insert_with(|| why.to_owned());
+        }
+    }
+    Ok(answer(counters))
 }
 
 fn check_unrestricted(grant: &Grant) -> Result<(), Problem> {

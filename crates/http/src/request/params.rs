@@ -87,6 +87,8 @@ pub(crate) const ALL_METER_PARAMS: &[&str] = &[
 ];
 /// The parameters of `GET /items/{tenant}/meters/{meter}`: those that choose no tenants.
 pub(crate) const METER_PARAMS: &[&str] = ALL_METER_PARAMS.split_at(2).1;
+/// The parameters of `/purge`.
+pub(crate) const PURGE_PARAMS: &[&str] = &["readings"];
 /// The parameters of `GET /meters`.
 pub(crate) const ALL_METERS_PARAMS: &[&str] = &["prefix", "after", "consistency", "timeout_ms"];
 /// The parameters of `GET /readings/by-id`.

@@ -29,7 +29,7 @@ use super::{flush, purge};
 use crate::StoreError;
 use crate::disk::DiskStore;
 use crate::disk::files::manifest::RunEntry;
-use crate::disk::meters::write::Inputs;
+use crate::disk::meters::write::{Inputs, ROWS_BETWEEN_CHECKS};
 use crate::disk::run::merge_iter::{KEYS_AT_ONCE, MergeIter, Source};
 use crate::disk::run::row_merge::RowMerge;
 use crate::disk::run::section::{is_of_readings, tenant_of};
@@ -154,7 +154,7 @@ fn load_filters(shared: &Shared) {
 
 /// Removes the files of the obsolete runs that nobody reads any more. Returns whether others are
 /// left.
-fn remove_unused(shared: &Shared) -> bool {
+pub(super) fn remove_unused(shared: &Shared) -> bool {
     let mut obsolete = shared.obsolete.lock();
     // The current version lacks them, so a run that only this list holds gets no new users.
     let is_unused = |run: &mut Arc<Run>| Arc::strong_count(run) == 1;
@@ -398,11 +398,7 @@ impl<'m> Merge<'m> {
             }
             unlooked += hashes.len();
             if unlooked >= KEYS_BETWEEN_LOOKS {
-                if self.reopened.is_some() {
-                    let left = &mut shared.state().purge.keys_left;
-                    *left = left.saturating_sub(unlooked as u64);
-                }
-                unlooked = 0;
+                self.note_progress(std::mem::take(&mut unlooked));
                 if !self.continues_after_smaller(busy)? {
                     return Ok(None);
                 }
@@ -429,8 +425,19 @@ impl<'m> Merge<'m> {
             memory: &[],
             erased: &self.erased,
         };
-        let is_whole = readings.write_while(&mut output, || self.continues_after_smaller(busy))?;
+        let is_whole = readings.write_while(&mut output, || {
+            self.note_progress(ROWS_BETWEEN_CHECKS);
+            self.continues_after_smaller(busy)
+        })?;
         is_whole.then(|| output.finish()).transpose()
+    }
+
+    /// Counts keys or rows as read, if this is part of a purge.
+    fn note_progress(&self, read: usize) {
+        if self.reopened.is_some() {
+            let left = &mut self.shared.state().purge.keys_left;
+            *left = left.saturating_sub(read as u64);
+        }
     }
 
     /// Runs the smaller compactions that are due. Returns whether this one goes on.

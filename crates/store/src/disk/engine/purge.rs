@@ -7,21 +7,30 @@
 //! its other jobs, so no compaction that began before the mark can outlast the purge. A restart
 //! forgets the request; rewritten runs stay purged.
 //!
+//! A purge of readings ends by merging all runs that have readings. A replaced version and its
+//! successor may be in any two of them, and a merge drops the version only when it sees both.
+//!
 //! The runs of an open ingest may have keys from before the mark, so a purge waits for its end.
 //! Conversely, a new ingest waits for a reopening to end, or it would drop only some keys of that
 //! tenant.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use super::compaction;
 use super::purge_space::{Cost, stale_runs};
-use super::shared::{Shared, Version};
+use super::shared::{Background, Shared, Version};
 use crate::StoreError;
 use crate::disk::DiskStore;
 use crate::disk::files::journal;
 use crate::disk::run::{Run, kinds};
 use headcount_model::{ErasedTenants, PurgeProgress, TenantName};
+
+/// How long a store waits for its turn to merge readings, before it looks for other jobs.
+const TURN_WAIT_MAX: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum Stage {
@@ -32,6 +41,16 @@ enum Stage {
     Removing,
 }
 
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum ReadingsPurge {
+    /// None has begun, or the last one has failed.
+    #[default]
+    Absent,
+    /// Asked for by the request with this number.
+    Due(u64),
+    Merged,
+}
+
 /// The state of the purge of a store.
 #[derive(Debug, Default)]
 pub(crate) struct Purge {
@@ -40,6 +59,7 @@ pub(crate) struct Purge {
     requests: u64,
     /// The tenants whose erasure marks are dropped too.
     reopening: ErasedTenants,
+    readings: ReadingsPurge,
     /// Whether the ingest that was open at the last request is still open.
     awaits_ingest: bool,
     /// Whether the next step needs the space of replaced files that readers still use.
@@ -71,6 +91,7 @@ impl Purge {
             running: self.stage != Stage::Idle,
             keys_left: self.keys_left,
             problem: self.problem.clone(),
+            readings: self.readings != ReadingsPurge::Absent,
         }
     }
 
@@ -78,6 +99,10 @@ impl Purge {
         *self = Self {
             stage: Stage::Removing,
             requests: self.requests,
+            readings: match self.readings {
+                ReadingsPurge::Due(_) => ReadingsPurge::Absent,
+                ended => ended,
+            },
             problem,
             ..Self::default()
         };
@@ -88,8 +113,23 @@ impl DiskStore {
     /// Empties the journal, and leaves the runs to the background.
     pub(crate) fn begin_purge(&mut self, reopen: Option<&TenantName>) -> Result<(), StoreError> {
         if self.shared.committed.read().erased().is_empty() {
+            // A failed purge of readings is not this purge's problem.
+            self.shared.state().purge.problem = None;
             return Ok(());
         }
+        self.request_purge(reopen, false)
+    }
+
+    pub(crate) fn begin_readings_purge(&mut self) -> Result<(), StoreError> {
+        let begun = self.request_purge(None, true);
+        begun.inspect_err(|_| self.shared.state().purge.readings = ReadingsPurge::Absent)
+    }
+
+    fn request_purge(
+        &mut self,
+        reopen: Option<&TenantName>,
+        with_readings: bool,
+    ) -> Result<(), StoreError> {
         match self.empty_journal() {
             Err(error) if error.is_full() => self.flush_without_room()?,
             emptied => emptied?,
@@ -101,6 +141,9 @@ impl DiskStore {
             purge.reopening.extend(reopen.cloned());
             (purge.stage, purge.problem) = (Stage::Rewriting, None);
             purge.requests += 1;
+            if with_readings {
+                purge.readings = ReadingsPurge::Due(purge.requests);
+            }
             purge.awaits_ingest = self.ingest.is_some();
         }
         self.shared.notify();
@@ -146,12 +189,16 @@ pub(crate) fn wait_for_reopening(shared: &Shared) {
 
 /// Takes the next step of the purge that is due.
 pub(crate) fn step(shared: &Shared) {
-    let (requests, reopening) = {
+    let (requests, reopening, readings) = {
         let purge = &shared.state().purge;
-        (purge.requests, purge.reopening.clone())
+        (purge.requests, purge.reopening.clone(), purge.readings)
     };
     let has_obsolete = !shared.obsolete.lock().is_empty();
-    match rewrite_next(shared, &reopening) {
+    let rewritten = match (rewrite_next(shared, &reopening), readings) {
+        (Ok(false), ReadingsPurge::Due(_)) => merge_readings(shared, readings).map(|()| true),
+        (rewritten, _) => rewritten,
+    };
+    match rewritten {
         Ok(true) => {}
         Ok(false) => {
             let purge = &mut shared.state().purge;
@@ -193,6 +240,52 @@ fn rewrite_next(shared: &Shared, reopening: &ErasedTenants) -> Result<bool, Stor
     }
     let cost = Cost::of_runs(&with_marks, 0);
     rewrite(shared, &with_marks, &[cost], reopening)
+}
+
+/// Held by the store that merges its readings. Partitions usually share a disk.
+static MERGING: Mutex<()> = Mutex::new(());
+
+/// Merges all runs with readings for the request `due`, unless another store has its turn. It never
+/// takes the reserves, so that posts continue.
+fn merge_readings(shared: &Shared, due: ReadingsPurge) -> Result<(), StoreError> {
+    let mut runs = shared.version().runs.clone();
+    runs.retain(|run| run.has_chunks);
+    // A single run has no replaced versions, because a flush merges too.
+    if runs.len() > 1 {
+        // A reading is read three times: as a key, a record and a line.
+        let (keys, readings) = (
+            runs.iter().map(|run| run.keys),
+            shared.committed.read().reading_ids(),
+        );
+        shared.state().purge.keys_left = keys.sum::<u64>() + 2 * readings;
+        // Waiting for another store would make a simulation depend on its timing.
+        let turn =
+            (shared.background == Background::Threads).then(|| MERGING.try_lock_for(TURN_WAIT_MAX));
+        if matches!(turn, Some(None)) {
+            return Ok(());
+        }
+        let bytes = runs.iter().map(|run| run.disk_bytes()).sum();
+        shared.beside_reserves(bytes, || {
+            compaction::rewrite(shared, &runs, &ErasedTenants::default())
+        })?;
+        if shared
+            .version()
+            .runs
+            .iter()
+            .any(|run| run.number == runs[0].number)
+        {
+            // The merge was cancelled, because the store stops.
+            return Ok(());
+        }
+        // The next store needs their space.
+        drop(runs);
+        compaction::remove_unused(shared);
+    }
+    let purge = &mut shared.state().purge;
+    if purge.readings == due {
+        purge.readings = ReadingsPurge::Merged;
+    }
+    Ok(())
 }
 
 /// Rewrites `runs`, which is the first of the remaining `steps`.

@@ -1,7 +1,7 @@
 //! Disk space for the steps of a purge: where it comes from, and how much is missing.
 //!
-//! Invariant: a step is refused only if it does not fit into the free space and both reserves. The
-//! error says how many more bytes all remaining steps need.
+//! Invariant: a step that removes erased tenants is refused only if it does not fit into the free
+//! space and both reserves. The error says how many more bytes all remaining steps need.
 
 use std::io;
 use std::sync::Arc;
@@ -115,6 +115,26 @@ impl Shared {
                 bytes => bytes,
             },
         ))
+    }
+
+    /// Runs `work`, which writes about `bytes`, only if that leaves room for flushes.
+    pub(crate) fn beside_reserves(
+        &self,
+        bytes: u64,
+        work: impl FnOnce() -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        let needed = bytes.saturating_add(self.options.reserve_bytes());
+        match self.files.free_space()? {
+            Some(free) if free < needed => Err(self.lacks(needed - free)),
+            // The reported free space suffices, so a quota or another writer is the limit.
+            _ => work().map_err(|error| {
+                if error.is_full() {
+                    self.lacks(needed)
+                } else {
+                    error
+                }
+            }),
+        }
     }
 
     fn reserves_bytes(&self) -> u64 {

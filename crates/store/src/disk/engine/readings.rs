@@ -77,13 +77,14 @@ impl DiskStore {
             }
             Ok::<_, StoreError>(())
         })?;
-        for fact in &outcome.changing {
-            self.staged.add_reading(fact.group.clone(), fact.hash);
+        let changes = outcome.changing.len() as u64;
+        for (group, hash) in outcome.changing {
+            self.staged.add_reading(group, hash);
         }
         let misses = outcome.misses.iter();
         self.misses = (misses.map(|(it, miss)| (it.group.clone(), it.hash, *miss))).collect();
         self.shared.note_conflicts(&outcome.conflicts);
-        Ok(outcome.changing.len() as u64)
+        Ok(changes)
     }
 }
 

@@ -296,6 +296,11 @@ impl Store for DiskStore {
         self.guarded(|store| store.begin_purge(reopen))
     }
 
+    fn purge_readings(&mut self) -> Result<(), StoreError> {
+        self.commit()?;
+        self.guarded(Self::begin_readings_purge)
+    }
+
     fn begin_ingest(&mut self) -> Result<(), StoreError> {
         self.start_ingest();
         self.shared.check()

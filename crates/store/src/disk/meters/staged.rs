@@ -13,7 +13,7 @@ use crate::StoreError;
 use crate::disk::chunk::record::{Change, FirstVersion, Record, StagedChange};
 use crate::disk::memtable::meters::Meters;
 use crate::disk::run::block::number;
-use headcount_model::{ItemHash, Miss, TenantName};
+use headcount_model::{GroupName, ItemHash, Miss, TenantName};
 
 /// The fixed memory cost of a displaced record and its negative lines, on top of twice its text.
 const DISPLACED_BYTES: usize = 256;
@@ -38,8 +38,8 @@ fn digest_of(hasher: &DefaultHashBuilder, (tenant, hash): (&TenantName, ItemHash
 /// The result of staging readings.
 #[derive(Default)]
 pub(crate) struct Outcome<'f> {
-    /// The readings that change a record.
-    pub(crate) changing: Vec<&'f Fact<'f>>,
+    /// The readings that change a record, as the journal gets them.
+    pub(crate) changing: Vec<(GroupName, ItemHash)>,
     /// The tenant of each reading that contradicts a known version.
     pub(crate) conflicts: Vec<&'f TenantName>,
     pub(crate) misses: Vec<(&'f Fact<'f>, Miss)>,
@@ -55,8 +55,19 @@ impl<'f> Outcome<'f> {
                 self.conflicts.push(facts.tenant);
             }
             if record.yields_to(&version, fact.id) {
-                self.changing.push(fact);
                 record.add(&version, fact.id);
+                // A version that loses brings only its id. Its own text may have been purged.
+                let carrier = record
+                    .versions
+                    .unordered()
+                    .next()
+                    .filter(|_| !record.versions.has(&version));
+                let with_id =
+                    |kept| GroupName::of_reading(facts.tenant.tenant(), kept, Some(fact.id));
+                self.changing.push((
+                    carrier.map_or_else(|| fact.group.clone(), with_id),
+                    fact.hash,
+                ));
             }
         }
     }
@@ -81,7 +92,7 @@ impl StagedReadings {
         let change = if let [only] = all
             && before.versions.is_empty()
         {
-            outcome.changing.push(only);
+            outcome.changing.push((only.group.clone(), hash));
             StagedChange::First(FirstVersion {
                 tenant,
                 hash,

@@ -18,7 +18,7 @@ use crate::disk::run::writer::RunWriter;
 use headcount_model::{ErasedTenants, Order};
 
 /// The number of rows between two calls of `goes_on`.
-const ROWS_BETWEEN_CHECKS: usize = 1 << 14;
+pub(crate) const ROWS_BETWEEN_CHECKS: usize = 1 << 14;
 
 /// The inputs of a flush or compaction.
 pub(crate) struct Inputs<'i> {

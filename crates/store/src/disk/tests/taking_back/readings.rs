@@ -441,6 +441,7 @@ enum Step {
     Divide,
     Erase(usize),
     Reopen(usize),
+    Purge,
     Salvage,
     Freeze,
     Settle,
@@ -454,6 +455,7 @@ fn step() -> impl Strategy<Value = Step> {
         1 => Just(Step::Divide),
         1 => (0..TENANTS.len()).prop_map(Step::Erase),
         1 => (0..TENANTS.len()).prop_map(Step::Reopen),
+        1 => Just(Step::Purge),
         1 => Just(Step::Salvage),
         2 => Just(Step::Freeze),
         1 => Just(Step::Settle),
@@ -506,6 +508,7 @@ fn run(mut store: impl Subject, files: &mut SimFiles, steps: &[Step]) {
                 store.rest();
                 known.erased.remove(at);
             }
+            Step::Purge => store.purge_readings().expect("begun"),
             Step::Salvage => store = store.salvage(files),
             Step::Freeze => store.checkpoint().expect("frozen"),
             Step::Settle => store.rest(),
@@ -789,4 +792,98 @@ fn salvage_tells_of_readings_of_which_nothing_is_left() {
     drop(store);
     (&files as &dyn Files).remove_file(&name).expect("removed");
     assert!(salvage(&files).0.may_lack_readings);
+}
+
+/// Whether any file has the dimension of the readings that the purge tests replace.
+fn has_secret(files: &SimFiles) -> bool {
+    let files = files as &dyn Files;
+    files.list().expect("listed").iter().any(|name| {
+        let file = files.open_file(name).expect("opened");
+        let mut bytes = vec![0; file.len().expect("known") as usize];
+        file.read_at(&mut bytes, 0).expect("read");
+        memchr::memmem::find(&bytes, b"SECRET").is_some()
+    })
+}
+
+fn secret(has_id: bool) -> Post {
+    let dimensions = vec![("d".to_owned(), "SECRET".to_owned())];
+    (
+        1,
+        0..9,
+        reading(0, &[("a", 7)]).map(|plain| Reading {
+            dimensions,
+            has_id,
+            ..plain
+        }),
+    )
+}
+
+/// A store with secrets in a run, and their corrections and voids in the journal.
+fn with_replaced_secrets(files: &SimFiles) -> (DiskStore, Known) {
+    let options = DiskOptions {
+        memory_bytes_max: 512 << 10,
+        ..sample::options()
+    };
+    let (mut store, mut known) = (open_with(files, options), Known::default());
+    known.commit(&mut store, &[secret(false)]);
+    store
+        .checkpoint()
+        .and_then(|()| store.settle())
+        .expect("flushed");
+    let alias = reading(1, &[("a", 7)]).map(|named| Reading {
+        has_id: false,
+        ..named
+    });
+    known.commit(&mut store, &[(1, 0..5, alias), (1, 5..9, None)]);
+    assert!(has_secret(files));
+    (store, known)
+}
+
+#[test]
+fn a_retry_that_brings_only_an_id_does_not_bring_a_purged_text_back() {
+    let mut files = SimFiles::new();
+    let (mut store, mut known) = with_replaced_secrets(&files);
+    store
+        .purge_readings()
+        .and_then(|()| store.settle())
+        .expect("purged");
+    known.commit(&mut store, &[secret(true)]);
+    assert!(!has_secret(&files));
+    known.check_one(&store.restart(&mut files), 0);
+}
+
+#[test]
+fn a_fault_at_every_operation_of_a_purge_of_readings_changes_no_answer() {
+    let attempt = |fault| {
+        let files = SimFiles::new();
+        let (mut store, known) = with_replaced_secrets(&files);
+        let began = files.operations();
+        files.inject(fault);
+        let _ = store.purge_readings().and_then(|()| store.settle());
+        let operations = files.operations() - began;
+        drop(store);
+        files.crash(&mut Random(operations));
+        files.inject(None);
+        files.lift_capacity();
+        let mut store = open(&files);
+        assert!(
+            !store.reader().purge_progress().readings,
+            "a restart is no purge"
+        );
+        store
+            .purge_readings()
+            .and_then(|()| store.settle())
+            .expect("purged");
+        assert!(
+            store.reader().purge_progress().readings && !has_secret(&files),
+            "{fault:?}"
+        );
+        known.check_one(&store, 0);
+        operations
+    };
+    for at in 1..=attempt(None) {
+        for fault in [Fault::Crash, Fault::Full(0)] {
+            attempt(Some((fault, at)));
+        }
+    }
 }
