@@ -208,28 +208,14 @@ async fn close_new(
     manifest.previous = closings.last().map(|closing| closing.hash.clone());
     let service = Service::new(&options.url, &options.key, options.retry_for)?;
     let closed = Vec::from_iter(closings.iter().map(|closing| &closing.manifest));
-    let (periods, previous) = (
-        Periods::new(&closed, &manifest.period),
-        closed.last().copied(),
-    );
-    let survey = survey(
-        &service,
-        (&manifest, previous),
-        &periods,
-        &options.folder,
-        tell,
-    )
-    .await?;
+    let periods = Periods::new(&closed, &manifest.period);
+    let (previous, folder) = (closed.last().copied(), options.folder.as_path());
+    let survey = survey(&service, (&manifest, previous), &periods, folder, tell).await?;
     tell(Event::Stage("reading the books"));
-    let mut unfinished = Unfinished::begin((!options.dry_run).then_some(&options.folder))?;
-    let (indexes, scratch) = (
-        unfinished.earlier_indexes(&closings)?,
-        unfinished.dir().to_owned(),
-    );
-    let (balances, measure) = (
-        accounts::balances(&closed, &indexes, &periods.open)?,
-        survey.measure,
-    );
+    let mut unfinished = Unfinished::begin((!options.dry_run).then_some(folder))?;
+    let indexes = unfinished.earlier_indexes(&closings)?;
+    let (scratch, measure) = (unfinished.dir().to_owned(), survey.measure);
+    let balances = accounts::balances(&closed, &indexes, &periods.open)?;
     let tasks = survey.tasks(balances, &periods.open, options.recheck);
     let indexes = if tasks.is_empty() { &[] } else { &indexes[..] };
     let accounts = Accounts::sort(indexes, |tenant| tasks.contains_key(tenant), &scratch)?;

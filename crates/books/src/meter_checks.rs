@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use headcount_model::{Aggregate, Decimal};
 
-use crate::charge::{Charge, Measure};
+use crate::charge::Measure;
 use crate::error::Error;
 use crate::manifest::{Manifest, Tenants};
 use crate::service::{Names, PARALLEL_MAX, Question, Service};
@@ -49,24 +49,16 @@ pub(crate) fn check_names(
     let (period, mut warnings) = (&new.period, Vec::new());
     let is_added =
         |text| previous.is_none_or(|last| !last.period.meters.iter().any(|old| old == text));
-    for Charge {
-        text,
-        meter,
-        measure,
-    } in period.charges().filter(|charge| is_added(charge.text))
-    {
-        let dimension = if let Measure::Distinct(name) = measure {
-            Some(name)
-        } else {
-            None
+    for charge in period.charges().filter(|charge| is_added(charge.text)) {
+        let dimension = match charge.measure {
+            Measure::Distinct(name) => Some(name),
+            Measure::Sum | Measure::Max | Measure::Latest => None,
         };
-        match (
-            unknown(names, meter, dimension).filter(|_| !names.is_truncated),
-            &new.tenants,
-        ) {
+        let name = unknown(names, charge.meter, dimension).filter(|_| !names.is_truncated);
+        match (name, &new.tenants) {
             // A customer may begin without usage.
             (Some(name), Tenants::Tenant(_)) => {
-                warnings.push(format!("the tenant has no {name}; check --meter"))
+                warnings.push(format!("the tenant has no {name}; check --meter"));
             }
             (Some(name), Tenants::Prefix(_)) => {
                 return Err(Error::Flags(format!(
@@ -77,9 +69,9 @@ pub(crate) fn check_names(
         }
         if previous.is_some() {
             warnings.push(format!(
-                "{text:?} is billed from {} on. Its earlier usage stays unbilled, unless a second \
+                "{:?} is billed from {} on. Its earlier usage stays unbilled, unless a second \
                  folder closes that time",
-                period.from
+                charge.text, period.from
             ));
         }
     }
@@ -115,28 +107,28 @@ pub(crate) async fn unbilled(
     let is_unbilled =
         |meter: &&String| !billed.contains(meter.as_str()) && !new.ignored_meters.contains(meter);
     let mut meters = names.meters.keys().filter(is_unbilled);
-    let reads =
-        stream::iter(meters.by_ref().take(UNBILLED_MAX)).map(async |meter| {
-            let (question, mut tenants) = (
-                Question {
-                    meter,
-                    measure: Aggregate::Count,
-                    span,
-                },
-                0,
-            );
-            service
-                .totals(&new.tenants, question, |_, count| {
-                    tenants += usize::from(count > Decimal::ZERO)
-                })
-                .await?;
-            let noun = if tenants == 1 { "tenant" } else { "tenants" };
-            Ok::<_, Error>(Vec::from_iter((tenants > 0).then(|| format!(
-            "the meter {meter:?} is not billed, but {tenants} {noun} used it in this period; \
-                 name it in --meter or --ignore-meter"
-        ))))
-        });
+    let reads = stream::iter(meters.by_ref().take(UNBILLED_MAX)).map(async |meter| {
+        let (measure, mut tenants) = (Aggregate::Count, 0);
+        let question = Question {
+            meter,
+            measure,
+            span,
+        };
+        let add = |_, count: Decimal| tenants += usize::from(count > Decimal::ZERO);
+        service.totals(&new.tenants, question, add).await?;
+        let noun = if tenants == 1 { "tenant" } else { "tenants" };
+        let warning = format!(
+            "the meter {meter:?} is not billed, but {tenants} {noun} used it in this period; name \
+             it in --meter or --ignore-meter"
+        );
+        Ok::<_, Error>(Vec::from_iter((tenants > 0).then_some(warning)))
+    });
     let mut warnings = reads.buffered(PARALLEL_MAX).try_concat().await?;
+    if names.lacks_unbilled_tenants {
+        let why = "the service does not answer GET /meters, so tenants without a billed meter are \
+                   not checked for unbilled usage";
+        warnings.push(why.to_owned());
+    }
     if names.is_truncated || meters.next().is_some() {
         warnings.push(
             "the tenants have too many meters to check them all for unbilled usage".to_owned(),

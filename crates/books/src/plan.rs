@@ -112,8 +112,8 @@ impl Request {
         if let Some(at) = repeated {
             let refusal = |date| {
                 format!(
-                    "the closing that ends at {to} exists already, and cannot make the periods before \
-                     {date} final; give --final-before to the next closing"
+                    "the closing that ends at {to} exists already, and cannot make the periods \
+                     before {date} final; give --final-before to the next closing"
                 )
             };
             return final_before.map(refusal).map_or(Ok(Plan::Repeat(at)), Err);

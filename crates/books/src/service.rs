@@ -59,6 +59,8 @@ impl Question<'_> {
 pub(crate) struct Names {
     pub meters: BTreeMap<String, BTreeSet<String>>,
     pub is_truncated: bool,
+    /// Whether only the tenants that have a billed meter were asked.
+    pub lacks_unbilled_tenants: bool,
 }
 
 impl Names {
@@ -188,7 +190,7 @@ impl Service {
                 answered => Ok(answered),
             };
             match self.retried(read).await {
-                Err(error) if is_unsupported(&error) => {}
+                Err(error) if is_unsupported(&error) => names.lacks_unbilled_tenants = true,
                 read => return names.add(read?).map(|()| names),
             }
         }

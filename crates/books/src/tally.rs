@@ -135,17 +135,10 @@ impl<'a> Tally<'a> {
         record: &mut Record,
     ) -> impl Iterator<Item = Total> + use<'a> {
         let mut rows = BTreeMap::new();
-        for (
-            name,
-            Meter {
-                digest,
-                count,
-                charges,
-            },
-        ) in self.meters
-        {
-            record.digests.add(name, digest + -booked.digests.get(name));
-            for (charge, state) in charges {
+        for (name, meter) in self.meters {
+            let added = meter.digest + -booked.digests.get(name);
+            record.digests.add(name, added);
+            for (charge, state) in meter.charges {
                 let period_total = match state {
                     State::Sum(groups) => {
                         rows.insert(charge, groups);
@@ -155,30 +148,20 @@ impl<'a> Tally<'a> {
                     State::Latest(latest) => latest.unwrap_or_default().1,
                     State::Distinct(_, seen) => (seen.len() as i64).into(),
                 };
-                let value =
-                    period_total + -booked.measures.get(charge).copied().unwrap_or_default();
-                record
-                    .measures
-                    .extend((value != Decimal::ZERO).then(|| (charge.to_owned(), value)));
-                rows.insert(
-                    charge,
-                    [(
-                        String::new(),
-                        Amounts {
-                            value,
-                            count,
-                            period_total,
-                        },
-                    )]
-                    .into(),
-                );
+                let billed = booked.measures.get(charge).copied().unwrap_or_default();
+                let row = Amounts {
+                    value: period_total + -billed,
+                    count: meter.count,
+                    period_total,
+                };
+                if row.value != Decimal::ZERO {
+                    record.measures.insert(charge.to_owned(), row.value);
+                }
+                rows.insert(charge, [(String::new(), row)].into());
             }
         }
-        let (tenant, period, adjustment) = (
-            record.tenant.clone(),
-            self.period,
-            record.period < record.closing,
-        );
+        let (tenant, period) = (record.tenant.clone(), self.period);
+        let adjustment = record.period < record.closing;
         let rows = rows
             .into_iter()
             .flat_map(|(charge, groups)| std::iter::repeat(charge).zip(groups));
