@@ -6,8 +6,8 @@
 use crate::node::Node;
 use headcount_testkit::docs::try_run;
 
-/// Follows a page against a new service, in an empty directory.
-fn follow(page: &str) {
+/// Follows a page against a new service, in an empty directory. Returns the service.
+fn follow(page: &str) -> Node {
     let (node, dir) = (Node::start(&[]), tempfile::tempdir().expect("a directory"));
     let (url, dir) = (node.url(), dir.path().display());
     let (mut printed, mut compared) = (String::new(), 0);
@@ -26,6 +26,7 @@ fn follow(page: &str) {
         }
     }
     assert!(compared > 0, "the page shows no output");
+    node
 }
 
 #[test]
@@ -36,6 +37,11 @@ fn the_guide_to_active_users_is_true() {
 #[test]
 fn the_guide_to_billing_is_true() {
     follow(include_str!("../../../docs/billing.md"));
+}
+
+#[test]
+fn the_guide_to_closing_is_true() {
+    follow(include_str!("../../../docs/closing.md"));
 }
 
 #[test]

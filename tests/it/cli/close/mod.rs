@@ -3,11 +3,17 @@
 //! Invariant: the closings of a folder add up to what counts, and a run that fails leaves them as
 //! they were.
 
+mod example;
+mod model;
+mod requests;
+mod routes;
+mod safeguards;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -16,18 +22,18 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::export::{at, output, parsed};
-use super::load::server;
+use super::load::{Server, server};
 use crate::api::meters::post;
 use crate::api::reading_list::listed;
-use crate::checker::Dice;
 use crate::node::{Node, Ran, headcount, items};
 use crate::security::keys::add;
 use headcount_testkit::process;
 
 const MAY: &str = "--meter cost --from 2025-05-01 --to 2025-06-01";
-const FILES: [&str; 4] = [
+const FILES: [&str; 5] = [
     "closing.json",
     "entries.ndjson.gz",
+    "index.ndjson",
     "totals.csv",
     "totals.ndjson",
 ];
@@ -69,22 +75,17 @@ impl Books {
     fn closings(&self) -> Vec<PathBuf> {
         let all = fs::read_dir(self.0.path()).expect("listed");
         let mut all = Vec::from_iter(all.map(|it| it.expect("listed").path()));
+        all.retain(|path| path.is_dir());
         all.sort();
         all
     }
 
-    /// The lines of a file of all closings.
-    fn lines(&self, name: &str) -> Vec<Value> {
-        let mut text = String::new();
-        for closing in self.closings() {
-            let mut file = fs::File::open(closing.join(name)).expect("opened");
-            let read = match name.ends_with(".gz") {
-                true => MultiGzDecoder::new(file).read_to_string(&mut text),
-                false => file.read_to_string(&mut text),
-            };
-            read.expect("read");
-        }
-        text.lines().map(parsed).collect()
+    /// The entries of all closings.
+    fn entries(&self) -> Vec<Value> {
+        self.closings()
+            .iter()
+            .flat_map(|dir| entries(dir))
+            .collect()
     }
 
     /// The last closing's rows of CSV, without times of day and years.
@@ -97,9 +98,15 @@ impl Books {
 
     /// What all closings leave of a tenant, as [`by_value`] has it.
     fn billed(&self, tenant: &str) -> BTreeMap<String, i64> {
-        let lines = self.lines("entries.ndjson.gz").into_iter();
+        let lines = self.entries().into_iter();
         by_value(&Vec::from_iter(lines.filter(|it| it["tenant"] == tenant)))
     }
+}
+
+fn entries(closing: &Path) -> Vec<Value> {
+    let file = fs::File::open(closing.join("entries.ndjson.gz")).expect("opened");
+    let text = std::io::read_to_string(MultiGzDecoder::new(file)).expect("read");
+    text.lines().map(parsed).collect()
 }
 
 /// How often each value of an entry is there, by the sum of its signs.
@@ -133,6 +140,17 @@ fn exchange(url: &str, line: &str, body: &str) -> String {
     response
 }
 
+/// A proxy that records the requests.
+fn recording(node: &Node) -> Server {
+    let url = node.url().to_owned();
+    server(move |(line, _), _| exchange(&url, line, ""))
+}
+
+#[track_caller]
+fn assert_warns(ran: &Ran, warning: &str) {
+    assert!(ran.stderr.contains(warning), "{warning}: {}", ran.stderr);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_closing_has_its_period_and_what_has_changed_in_earlier_ones() {
     let (node, books) = (Node::start(&["--partitions", "2"]), Books::new());
@@ -161,25 +179,24 @@ async fn a_closing_has_its_period_and_what_has_changed_in_earlier_ones() {
         books.close("localhost:1", "--to 2025-06-01").stdout,
         printed
     );
-    let url = node.url().to_owned();
-    let proxy = server(move |(line, _), _| exchange(&url, line, ""));
+    let proxy = recording(&node);
     books.close(&proxy.url, "--to 2025-07-01 --by=");
     let expected = [
-        "tenant,meter,model,from,to,value,count,adjustment",
-        "a,cost,\"'=s\",05-01,06-01,-9,-1,true",
-        "a,cost,l,05-01,06-01,4,0,true",
-        "a,cost,,06-01,07-01,8,1,false",
-        "new,cost,,06-01,07-01,8,1,false",
+        "tenant,meter,model,from,to,value,count,adjustment,period_total",
+        "a,cost,\"'=s\",05-01,06-01,-9,-1,true,0",
+        "a,cost,l,05-01,06-01,4,0,true,10",
+        "a,cost,,06-01,07-01,8,1,false,8",
+        "new,cost,,06-01,07-01,8,1,false,8",
     ];
     assert_eq!(books.csv(), expected);
     let voided = books
-        .lines("entries.ndjson.gz")
+        .entries()
         .into_iter()
         .filter(|it| it["voided"] == true);
     assert_eq!(Vec::from_iter(voided.map(|it| it["id"].clone())), ["3"]);
     for (line, _) in proxy.requests.lock().iter() {
         assert!(
-            line.contains("consistency=strong") && !line.contains("/still/"),
+            line.contains("consistency=strong") && !line.contains("still"),
             "{line}"
         );
     }
@@ -197,6 +214,8 @@ fn changed_books_are_refused(node: &Node, books: &Books) {
         // Nothing else has a hash of the last manifest.
         let path = books.closings()[1].join(name);
         let bytes = fs::read(&path).expect("read");
+        assert!(path.metadata().expect("found").permissions().readonly());
+        fs::remove_file(&path).expect("removed");
         fs::write(&path, [&bytes[..], b"\n"].concat()).expect("written");
         books.refuses(
             node.url(),
@@ -217,46 +236,6 @@ fn changed_books_are_refused(node: &Node, books: &Books) {
         "--to 2025-08-01",
         "2025-06-01T00:00:00Z is missing",
     );
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn closings_add_up_to_what_counts_whatever_changes_between_them() {
-    let node = Node::start(&["--partitions", "2"]);
-    for seed in 0..4 {
-        let (mut dice, books, tenant) = (Dice::seeded(seed), Books::new(), &format!("t{seed}"));
-        for month in 6..=10 {
-            let readings = Vec::from_iter((0..25).map(|_| {
-                let day = format!("{:02}-0{}", 4 + dice.below(7), 1 + dice.below(2));
-                let cost = dice.below(5) as i64 - 1;
-                let mut it = reading(tenant, dice.below(40), &day, cost, dice.below(month - 4));
-                let values = [
-                    json!({"cost": cost}),
-                    json!({"cost": cost, "ms": 1}),
-                    json!({"ms": 2}),
-                ];
-                it["values"] = dice.of(&values);
-                it
-            }));
-            post(&node, "/readings", readings.into()).await;
-            post(&node, "/readings/voids", items(tenant, dice.below(40), 2)).await;
-            let recheck = if month == 10 { " --recheck" } else { "" };
-            let by = dice.of(&["", " --by=", " --by model"]);
-            let flags = format!("--tenant {tenant} --meter cost --meter ms{by}{recheck}");
-            let (from, to) = (
-                format!("2025-{:02}-01", month - 1),
-                format!("2025-{month:02}-01"),
-            );
-            books.close(node.url(), &format!("{flags} --from {from} --to {to}"));
-            let totals = books.lines("totals.ndjson");
-            let costs = totals.iter().filter(|it| it["meter"] == "cost");
-            let costs = costs.map(|it| it["value"].as_str().unwrap().parse::<i64>().unwrap());
-            let path = format!("/items/{tenant}/meters/cost?from=2025-05-01&to={to}");
-            let total = node.get(&path).await.json["total"].clone();
-            assert_eq!(total, costs.sum::<i64>().to_string(), "seed {seed}, {to}");
-        }
-        let list = listed(&node, tenant, "from=2025-05-01&to=2025-10-01").await;
-        assert_eq!(books.billed(tenant), by_value(&list), "seed {seed}");
-    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -285,10 +264,10 @@ async fn a_service_that_has_lost_readings_corrections_or_voids_is_refused() {
         "{}",
         accepted.stderr
     );
-    assert_eq!(books.csv()[1..], ["a,cost,05-01,06-01,-3,0,true"]);
+    assert_eq!(books.csv()[1..], ["a,cost,05-01,06-01,-3,0,true,10"]);
     post(&restored, "/readings", new).await;
     books.close(restored.url(), "--to 2025-09-01");
-    assert_eq!(books.csv()[1..], ["a,cost,05-01,06-01,8,1,true"]);
+    assert_eq!(books.csv()[1..], ["a,cost,05-01,06-01,8,1,true,18"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -304,8 +283,9 @@ async fn an_erased_tenant_is_final_and_one_that_the_key_hides_is_an_error() {
     post(&node, "/tenants/gone/reopen", json!({})).await;
     let again = [(1, "06-10"), (2, "07-10")].map(|(id, day)| reading("gone", id, day, 3, 0));
     post(&node, "/readings", json!(again)).await;
-    assert_eq!(books.close(node.url(), "--to 2025-08-01").stderr, "");
-    assert_eq!(books.csv()[1..], ["gone,cost,07-01,08-01,3,1,false"]);
+    let july = books.close(node.url(), "--to 2025-08-01");
+    assert_warns(&july, "\"gone\" was reopened");
+    assert_eq!(books.csv()[1..], ["gone,cost,07-01,08-01,3,1,false,3"]);
     let key = add(
         node.data_dir(),
         "one",
@@ -343,8 +323,10 @@ async fn a_tenant_that_keeps_changing_is_closed_as_last_read_with_each_id_once()
     let warned = books.close(&proxy.url, MAY).stderr;
     assert!(warned.contains("closed as last read"), "{warned}");
     assert_eq!(first_pages.load(Ordering::SeqCst), 3);
-    assert_eq!(books.csv()[1..], ["a,cost,05-01,06-01,16,8,false"]);
-    books.close(node.url(), "--to 2025-07-01");
+    assert_eq!(books.csv()[1..], ["a,cost,05-01,06-01,16,8,false,16"]);
+    let finally = "--to 2025-07-01 --final-before 2025-06-01";
+    books.refuses(&proxy.url, finally, "\"a\" keeps changing");
+    books.close(node.url(), finally);
     assert_eq!(books.billed("a"), by_value(&listed(&node, "a", "").await));
 }
 

@@ -1,0 +1,210 @@
+//! Random readings, corrections, voids and flags, compared with a model of the books.
+//!
+//! Invariant: the model knows only what was posted. It reads neither the service nor the folder.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+
+use super::{Books, Node, by_value, items, parsed, post};
+use crate::checker::Dice;
+
+const FIRST_MONTH: u64 = 3;
+const IDS: u64 = 40;
+const CHARGES: [&str; 6] = [
+    "cost",
+    "cost:distinct:user",
+    "cost:max",
+    "cost:latest",
+    "ms",
+    "ms:max",
+];
+
+/// Among the readings of one id and meter, the least counts.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Reading {
+    id: u64,
+    revision: Reverse<u64>,
+    month: u64,
+    day: u64,
+    values: BTreeMap<&'static str, i64>,
+    dimensions: BTreeMap<&'static str, &'static str>,
+}
+
+impl Reading {
+    fn random(dice: &mut Dice, revisions: u64) -> Self {
+        let meters = dice.of(&[&["cost"][..], &["cost", "ms"], &["ms"]]);
+        let user = dice.of(&["", "ann", "bob", "cy"]);
+        let dimensions = [("model", dice.of(&["", "l", "s"])), ("user", user)].into_iter();
+        Self {
+            id: dice.below(IDS),
+            revision: Reverse(dice.below(revisions)),
+            month: FIRST_MONTH - 1 + dice.below(8),
+            day: 1 + dice.below(2),
+            values: meters
+                .iter()
+                .map(|meter| (*meter, dice.below(15) as i64 - 3))
+                .collect(),
+            dimensions: dimensions.filter(|(_, text)| !text.is_empty()).collect(),
+        }
+    }
+
+    fn json(&self, tenant: &str, values: &Value) -> Value {
+        json!({
+            "tenant": tenant, "id": self.id.to_string(), "revision": self.revision.0,
+            "time": time(self.month, self.day), "values": values, "dimensions": self.dimensions,
+        })
+    }
+}
+
+fn time(month: u64, day: u64) -> String {
+    format!("2025-{month:02}-{day:02}T00:00:00Z")
+}
+
+#[derive(Default)]
+struct Service {
+    readings: BTreeSet<Reading>,
+    voided: BTreeSet<u64>,
+}
+
+impl Service {
+    /// Posts the same readings and voids to the node and to the model.
+    async fn change(&mut self, node: &Node, tenant: &str, dice: &mut Dice, month: u64) {
+        // After only a few changes, most periods are not listed.
+        let count = if month == FIRST_MONTH {
+            50
+        } else {
+            dice.of(&[2, 25])
+        };
+        let new = Vec::from_iter((0..count).map(|_| Reading::random(dice, month - 2)));
+        let body = new.iter().map(|new| new.json(tenant, &json!(new.values)));
+        post(node, "/readings", body.collect()).await;
+        self.readings.extend(new);
+        let id = dice.below(IDS);
+        post(node, "/readings/voids", items(tenant, id, 2)).await;
+        self.voided.extend([id, id + 1]);
+    }
+
+    fn counting(&self, meter: &str, month: u64) -> Vec<&Reading> {
+        let mut readings = Vec::from_iter(&self.readings);
+        readings.retain(|reading| reading.values.contains_key(meter));
+        readings.dedup_by_key(|reading| reading.id);
+        readings.retain(|reading| reading.month == month && !self.voided.contains(&reading.id));
+        readings
+    }
+}
+
+fn measure(meter: &str, suffix: &str, readings: &[&Reading]) -> i64 {
+    let all = readings.iter();
+    let values = all.clone().map(|reading| reading.values[meter]);
+    match suffix {
+        "" => values.sum(),
+        "max" => values.max().unwrap_or(0),
+        "latest" => {
+            all.map(|reading| reading.day)
+                .zip(values)
+                .max()
+                .unwrap_or_default()
+                .1
+        }
+        _ => {
+            let users = all.filter_map(|reading| reading.dimensions.get("user"));
+            BTreeSet::from_iter(users).len() as i64
+        }
+    }
+}
+
+#[derive(Default)]
+struct Period {
+    month: u64,
+    charges: BTreeSet<&'static str>,
+    is_grouped: bool,
+    /// The value and the count, by charge and model.
+    billed: BTreeMap<(&'static str, Option<&'static str>), (i64, i64)>,
+    /// By id and meter.
+    entries: BTreeMap<(u64, &'static str), Value>,
+}
+
+impl Period {
+    /// The rows that the closing of `month` must have for this period.
+    fn close(&mut self, service: &Service, tenant: &str, month: u64) -> Vec<Value> {
+        let mut rows = Vec::new();
+        self.entries.clear();
+        for &charge in &self.charges {
+            let (meter, suffix) = charge.split_once(':').unwrap_or((charge, ""));
+            let is_grouped = self.is_grouped && suffix.is_empty();
+            let mut groups = BTreeMap::from([None, Some("l"), Some("s")].map(|key| (key, vec![])));
+            for reading in service.counting(meter, self.month) {
+                let model = reading.dimensions.get("model").filter(|_| is_grouped);
+                groups.entry(model.copied()).or_default().push(reading);
+                let entry =
+                    reading.json(tenant, &json!({meter: reading.values[meter].to_string()}));
+                self.entries.insert((reading.id, meter), entry);
+            }
+            for (model, readings) in groups {
+                let now = (measure(meter, suffix, &readings), readings.len() as i64);
+                let before = self.billed.insert((charge, model), now).unwrap_or_default();
+                let row = json!({
+                    "tenant": tenant, "meter": charge, "adjustment": self.month < month,
+                    "dimensions": if is_grouped { json!({"model": model}) } else { json!({}) },
+                    "from": time(self.month, 1), "to": time(self.month + 1, 1),
+                    "value": (now.0 - before.0).to_string(), "count": now.1 - before.1,
+                    "period_total": now.0.to_string(),
+                });
+                rows.extend((now != before).then_some(row));
+            }
+        }
+        rows
+    }
+}
+
+async fn close_months(node: &Node, seed: u64) {
+    let (mut dice, books, tenant) = (Dice::seeded(seed), Books::new(), &format!("t{seed}"));
+    let (mut service, mut periods) = (Service::default(), Vec::new());
+    let (mut charges, mut first_open, mut entries) = (BTreeSet::new(), 0, Vec::new());
+    for month in FIRST_MONTH..FIRST_MONTH + 6 {
+        service.change(node, tenant, &mut dice, month).await;
+        let (from, to, by) = (time(month, 1), time(month + 1, 1), dice.of(&["", "model"]));
+        let mut flags = format!("--json --tenant {tenant} --from {from} --to {to} --by={by}");
+        flags += dice.of(&["", "", "", " --recheck"]);
+        for charge in [dice.of(&CHARGES), dice.of(&CHARGES)] {
+            flags += &format!(" --meter {charge}");
+            charges.insert(charge);
+        }
+        periods.push(Period {
+            month,
+            charges: charges.clone(),
+            is_grouped: !by.is_empty(),
+            ..Period::default()
+        });
+        let open = periods[first_open..].iter_mut();
+        let expected = Vec::from_iter(open.flat_map(|open| open.close(&service, tenant, month)));
+        if dice.below(3) == 0 {
+            let count = 1 + dice.below(periods.len() as u64);
+            flags += &format!(" --final-before {}", time(FIRST_MONTH + count, 1));
+            first_open = first_open.max(count as usize);
+        }
+        let printed = books.close(node.url(), &flags).stdout;
+        let rows = Vec::from_iter(printed.lines().map(parsed));
+        assert_eq!(rows, expected, "seed {seed}: {flags}");
+
+        let closings = books.closings();
+        entries.extend(super::entries(closings.last().expect("a closing")));
+        let kept = periods.iter().flat_map(|period| period.entries.values());
+        let kept = by_value(&Vec::from_iter(kept.cloned()));
+        assert_eq!(by_value(&entries), kept, "seed {seed}: {flags}");
+        for closing in &closings[..first_open] {
+            let _ = std::fs::remove_file(closing.join("entries.ndjson.gz"));
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn closings_add_up_to_what_counts_whatever_changes_between_them() {
+    let node = Node::start(&["--partitions", "2"]);
+    let is_long = std::env::var_os("HEADCOUNT_TEST_LONG").is_some();
+    for seed in 0..if is_long { 100 } else { 6 } {
+        close_months(&node, seed).await;
+    }
+}

@@ -1,0 +1,77 @@
+//! What a closing asks of the service, as a proxy sees it.
+//!
+//! Invariant: requests depend on what has changed, not on the number of periods or voids.
+
+use serde_json::json;
+
+use super::{
+    Books, MAY, Node, assert_warns, by_value, exchange, items, listed, post, reading, recording,
+};
+use crate::cli::load::{answer, server};
+
+/// Closes a period, and returns the request lines.
+fn requests(node: &Node, books: &Books, flags: &str) -> Vec<String> {
+    let proxy = recording(node);
+    books.close(&proxy.url, flags);
+    let requests = proxy.requests.lock();
+    requests.iter().map(|(line, _)| line.clone()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn among_many_periods_only_the_changed_one_is_listed() {
+    let (node, books) = (Node::start(&[]), Books::new());
+    let daily = (10..22).map(|day| reading("a", day, &format!("05-{day}"), 2, 0));
+    post(&node, "/readings", daily.collect()).await;
+    books.close(node.url(), "--meter cost --from 2025-05-10 --to 2025-05-11");
+    for day in 12..=22 {
+        let sent = requests(&node, &books, &format!("--to 2025-05-{day}"));
+        assert_eq!(sent.len(), 4, "two digests, the names and a list: {sent:?}");
+    }
+    // These leave the sum and the count as they are.
+    post(&node, "/readings/voids", items("a", 13, 1)).await;
+    post(&node, "/readings", reading("a", 99, "05-13", 2, 0)).await;
+    let mut lists = requests(&node, &books, "--to 2025-05-23");
+    lists.retain(|line| line.contains("/readings?"));
+    assert_eq!(lists.len(), 1, "{lists:?}");
+    assert!(lists[0].contains("from=2025-05-13") && lists[0].contains("to=2025-05-14"));
+    assert_eq!(books.billed("a"), by_value(&listed(&node, "a", "").await));
+    assert_eq!(requests(&node, &books, "--to 2025-05-24").len(), 3);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn many_voids_take_few_requests() {
+    let (node, books) = (Node::start(&["--partitions", "2"]), Books::new());
+    let all = (0..1_101).map(|id| reading("a", id, "05-10", 1, 0));
+    post(&node, "/readings", all.collect()).await;
+    books.close(node.url(), MAY);
+    post(&node, "/readings/voids", items("a", 0, 1_100)).await;
+    let sent = requests(&node, &books, "--to 2025-07-01").len();
+    assert!(sent <= 10, "{sent}");
+    assert_eq!(books.csv()[1..], ["a,cost,05-01,06-01,-1100,-1100,true,1"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_without_digests_has_all_open_periods_listed() {
+    let (node, books) = (Node::start(&[]), Books::new());
+    let url = node.url().to_owned();
+    let older = server(move |(line, _), _| {
+        if line.contains("measure=digest") {
+            answer("400 Bad Request", "", "")
+        } else if line.contains(" /meters?") || line.contains("/by-id?") {
+            answer("404 Not Found", "", "")
+        } else {
+            exchange(&url, line, "")
+        }
+    });
+    let pair = |ids: [u64; 2]| json!(ids.map(|id| reading("a", id, "05-10", 2, 0)));
+    post(&node, "/readings", pair([1, 2])).await;
+    let may = books.close(&older.url, MAY);
+    assert_warns(&may, "the service has no digests");
+    assert_warns(&may, "not checked for unbilled usage");
+    post(&node, "/readings/voids", items("a", 1, 2)).await;
+    post(&node, "/readings", pair([3, 4])).await;
+    books.close(&older.url, "--to 2025-07-01");
+    assert_eq!(books.billed("a"), by_value(&listed(&node, "a", "").await));
+    // After an upgrade, the stored digests are the service's.
+    assert_eq!(requests(&node, &books, "--to 2025-08-01").len(), 3);
+}

@@ -1,0 +1,145 @@
+//! The warnings and stops of a closing.
+//!
+//! Invariant: no usage is left unbilled, or billed twice, in silence.
+
+use std::fs;
+
+use serde_json::json;
+
+use super::{Books, MAY, Node, assert_warns, at, items, output, post, reading};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_meter_with_usage_is_billed_ignored_or_named() {
+    let (node, books) = (Node::start(&["--partitions", "2"]), Books::new());
+    let mut id = 0;
+    for (tenant, days, values) in [
+        ("eu-1", "05-10 06-10 07-10", json!({"cost": 1, "ms": 4})),
+        ("eu-1", "04-10", json!({"retired": 1})),
+        ("eu-2", "05-10", json!({"gpu": 1})),
+        ("eu-3", "05-10", json!({"gpu": 0})),
+        ("us", "05-10", json!({"gpu": 1, "foreign": 1})),
+    ] {
+        for day in days.split(' ') {
+            id += 1;
+            let mut posted = reading(tenant, id, day, 0, 0);
+            posted["values"] = values.clone();
+            post(&node, "/readings", posted).await;
+        }
+    }
+    let first = "--prefix eu- --meter cost:max --ignore-meter ms --from 2025-05-01 --to 2025-06-01";
+    let typo = format!("{first} --meter cost:distinct:modle");
+    books.refuses(node.url(), &typo, "no tenant has the dimension \"modle\"");
+    let may = books.close(node.url(), first);
+    assert_warns(&may, "\"gpu\" is not billed, but 2 tenants used it");
+    assert_eq!(may.stderr.lines().count(), 1, "{}", may.stderr);
+    assert_eq!(books.close(node.url(), "--to 2025-07-01").stderr, "");
+    let july = books.close(node.url(), "--to 2025-08-01 --meter ms");
+    assert_warns(&july, "\"ms\" is billed from 2025-07-01");
+    assert_eq!(books.csv()[2..], ["eu-1,ms,07-01,08-01,4,1,false,4"]);
+    let alone = Books::new().close(node.url(), &format!("{MAY} --tenant eu-2"));
+    assert_warns(&alone, "\"gpu\" is not billed, but 1 tenant used it");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nested_books_conflict_only_in_the_same_tenant_charge_and_time() {
+    let (node, books) = (Node::start(&[]), Books::new());
+    post(&node, "/readings", reading("a", 1, "05-10", 5, 0)).await;
+    books.close(node.url(), &format!("{MAY} --prefix a"));
+    let april = "--meter cost --from 2025-04-01 --to 2025-05-01";
+    for (name, flags) in [
+        ("same", format!("{MAY} --tenant a")),
+        ("tenant", format!("{MAY} --tenant b")),
+        ("charge", MAY.replace("cost", "cost:max")),
+        ("time", april.to_owned()),
+    ] {
+        let folder = books.0.path().join(name);
+        let ran = at(node.url(), &format!("close {} {flags}", folder.display()));
+        assert!(ran.status.success(), "{ran:?}");
+        assert_eq!(ran.stderr.contains("twice"), name == "same", "{ran:?}");
+    }
+    let outer = books.close(node.url(), "--to 2025-07-01");
+    assert_warns(&outer, r#"same" (--tenant "a") also bill "cost""#);
+    assert_eq!(outer.stderr.lines().count(), 1, "{}", outer.stderr);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reopened_tenant_is_named_only_for_usage_that_was_never_billed() {
+    let (node, books) = (Node::start(&[]), Books::new());
+    let billed = reading("a", 1, "05-10", 5, 0);
+    post(&node, "/readings", billed.clone()).await;
+    books.close(node.url(), MAY);
+    output(node.url(), "erase a --yes");
+    books.close(node.url(), "--to 2025-07-01");
+    post(&node, "/tenants/a/reopen", json!({})).await;
+    post(&node, "/readings", billed).await;
+    assert_eq!(books.close(node.url(), "--to 2025-08-01").stderr, "");
+    post(&node, "/readings", reading("a", 2, "06-10", 7, 0)).await;
+    let august = books.close(node.url(), "--to 2025-09-01 --final-before 2025-07-01");
+    assert_warns(&august, "\"a\" was reopened");
+    assert_eq!(books.close(node.url(), "--to 2025-10-01").stderr, "");
+    assert_eq!(books.entries().len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_correction_stops_a_closing_though_it_was_never_billed() {
+    let (live, restored, books) = (Node::start(&[]), Node::start(&[]), Books::new());
+    for node in [&live, &restored] {
+        post(node, "/readings", reading("a", 1, "05-10", 900, 0)).await;
+    }
+    books.close(live.url(), MAY);
+    post(&live, "/readings", reading("a", 1, "12-10", 9, 1)).await;
+    books.close(live.url(), "--to 2025-07-01");
+    books.refuses(restored.url(), "--to 2025-08-01", "correct again: {");
+    books.close(restored.url(), "--to 2025-08-01 --refund-missing");
+    assert_eq!(books.csv()[1..], ["a,cost,05-01,06-01,900,1,true,900"]);
+    books.close(restored.url(), "--to 2025-09-01 --recheck");
+    assert_eq!(books.csv().len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_void_stops_a_closing_though_its_reading_counts_in_another_period() {
+    let (live, restored, books) = (Node::start(&[]), Node::start(&[]), Books::new());
+    post(&live, "/readings", reading("a", 1, "05-10", 5, 0)).await;
+    books.close(live.url(), MAY);
+    post(&live, "/readings/voids", items("a", 1, 1)).await;
+    books.close(live.url(), "--to 2025-07-01");
+    post(&restored, "/readings", reading("a", 1, "07-10", 5, 1)).await;
+    books.refuses(restored.url(), "--to 2025-08-01", "void again: {");
+    books.close(restored.url(), "--to 2025-08-01 --refund-missing");
+    // The loss is accepted once and for all.
+    post(&restored, "/readings", reading("a", 1, "07-10", 7, 2)).await;
+    books.close(restored.url(), "--to 2025-09-01");
+    assert_eq!(books.csv()[1..], ["a,cost,07-01,08-01,2,0,true,7"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_loss_stops_a_closing_unless_its_period_was_final_before() {
+    let (live, empty, books) = (Node::start(&[]), Node::start(&[]), Books::new());
+    let both = [(1, "05-10"), (2, "06-10")].map(|(id, day)| reading("a", id, day, 5, 0));
+    post(&live, "/readings", json!(both)).await;
+    books.close(live.url(), MAY);
+    let repeated = "--to 2025-06-01 --final-before 2025-06-01";
+    books.refuses(live.url(), repeated, "exists already");
+    let june = "--to 2025-07-01 --final-before 2025-06-01";
+    books.refuses(empty.url(), june, "post again");
+    books.close(live.url(), june);
+    books.close(live.url(), repeated);
+    books.close(empty.url(), "--to 2025-08-01 --recheck --refund-missing");
+    assert_eq!(books.csv()[1..], ["a,cost,06-01,07-01,-5,-1,true,0"]);
+    assert_eq!(books.entries()[2]["missing"], true);
+}
+
+#[test]
+fn the_rule_for_line_ends_is_added_once_to_the_users_own_attributes() {
+    let (node, books) = (Node::start(&[]), Books::new());
+    let path = books.0.path().join(".gitattributes");
+    books.close(node.url(), &format!("{MAY} --tenant a"));
+    assert_eq!(fs::read_to_string(&path).expect("read"), "*Z/* -text\n");
+    fs::write(&path, "* text").expect("written");
+    books.close(node.url(), "--to 2025-07-01");
+    books.close(node.url(), "--to 2025-08-01");
+    assert_eq!(
+        fs::read_to_string(&path).expect("read"),
+        "* text\n*Z/* -text\n"
+    );
+}
