@@ -13,7 +13,7 @@ use crate::StoreError;
 use crate::disk::chunk::record::{Change, FirstVersion, Record, StagedChange};
 use crate::disk::memtable::meters::Meters;
 use crate::disk::run::block::number;
-use headcount_model::{GroupName, ItemHash, Miss, TenantName};
+use headcount_model::{GroupName, ItemHash, Miss, TenantName, Version, Versions};
 
 /// The fixed memory cost of a displaced record and its negative lines, on top of twice its text.
 const DISPLACED_BYTES: usize = 256;
@@ -43,25 +43,34 @@ pub(crate) struct Outcome<'f> {
     /// The tenant of each reading that contradicts a known version.
     pub(crate) conflicts: Vec<&'f TenantName>,
     pub(crate) misses: Vec<(&'f Fact<'f>, Miss)>,
+    pub(crate) corrections: u64,
+}
+
+/// Whether `version` changes or voids a known reading. `miss` is [`Versions::miss`] for it.
+pub(crate) fn is_correction(known: &Versions, version: &Version, miss: Option<Miss>) -> bool {
+    miss.is_none() && !known.is_empty() && known.yields_to(version)
 }
 
 impl<'f> Outcome<'f> {
     /// Adds facts to a record, and notes each fact's outcome.
-    fn add(&mut self, facts: FactsOfId<'f>, record: &mut Record) {
+    fn add(&mut self, facts: FactsOfId<'f>, record: &mut Record, is_journaled: bool) {
         for fact in facts.all {
             let version = fact.version();
-            (self.misses).extend(record.versions.miss(&version).map(|it| (fact, it)));
+            let miss = record.versions.miss(&version);
+            self.misses.extend(miss.map(|miss| (fact, miss)));
+            self.corrections += u64::from(is_correction(&record.versions, &version, miss));
             if record.versions.is_contradicted_by(&version) {
                 self.conflicts.push(facts.tenant);
             }
             if record.yields_to(&version, fact.id) {
                 record.add(&version, fact.id);
                 // A version that loses brings only its id. Its own text may have been purged.
+                // An ingest writes no loser, and copies of the winners would have no memory limit.
                 let carrier = record
                     .versions
                     .unordered()
                     .next()
-                    .filter(|_| !record.versions.has(&version));
+                    .filter(|_| is_journaled && !record.versions.has(&version));
                 let with_id =
                     |kept| GroupName::of_reading(facts.tenant.tenant(), kept, Some(fact.id));
                 self.changing.push((
@@ -85,7 +94,7 @@ impl StagedReadings {
         let digest = digest_of(&self.hasher, (tenant, hash));
         let is_id = |index: &usize| self.changes[*index].id() == (tenant, hash);
         if let Some(index) = self.indexes.find(digest, is_id) {
-            self.changes[*index].update(|record| outcome.add(facts, record));
+            self.changes[*index].update(|record| outcome.add(facts, record, !self.has_overflowed));
             return Ok(());
         }
         let (before, tenant) = (look_up()?, tenant.clone());
@@ -101,7 +110,7 @@ impl StagedReadings {
             })
         } else {
             let (mut after, changing) = (before.clone(), outcome.changing.len());
-            outcome.add(facts, &mut after);
+            outcome.add(facts, &mut after, !self.has_overflowed);
             if outcome.changing.len() == changing {
                 return Ok(());
             } else if !before.versions.is_empty() {
