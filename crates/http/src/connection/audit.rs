@@ -100,12 +100,9 @@ impl AuditLog {
 
 /// The path of a request that voids an id, as logs have it: an id may be personal data.
 pub(crate) fn without_voided_id(parts: &Parts) -> Option<String> {
-    let (tenant, _) = parts
-        .uri
-        .path()
-        .strip_prefix("/items/")?
-        .split_once("/ids/")?;
-    (parts.method == Method::DELETE).then(|| format!("/items/{tenant}/ids/(hidden)"))
+    let (tenant, rest) = parts.uri.path().strip_prefix("/items/")?.split_once('/')?;
+    let (kind, _) = rest.split_once('/')?;
+    (parts.method == Method::DELETE).then(|| format!("/items/{tenant}/{kind}/(hidden)"))
 }
 
 fn open(path: &Path) -> io::Result<File> {
