@@ -146,9 +146,25 @@ stage_deploy() {
     fi
 }
 
+# The namespaces have no network but loopback, and end all processes with the test.
+stage_kubernetes() {
+    isolated() { unshare --net --pid --kill-child --mount-proc "$@"; }
+    if ! isolated true; then
+        skip "kubernetes: running pods needs root"
+        return
+    fi
+    stage_build
+    PATH="$TOOLS/kubernetes/bin:$PATH"
+    logs="$TARGET/xtask/kubernetes"
+    rm -rf "$logs"
+    for kind in single cluster; do
+        isolated python3 -B testing/kubernetes/follow_manual.py "$kind" "$TARGET/debug/headcount" "$logs/$kind"
+    done
+}
+
 stage_python() {
     ruff check --no-cache
-    mypy --strict --ignore-missing-imports --cache-dir "$TARGET/mypy" benchmarks
+    mypy --strict --ignore-missing-imports --cache-dir "$TARGET/mypy" benchmarks testing/kubernetes examples
     mypy --strict --python-executable "$TOOLS/clients/bin/python" --cache-dir "$TARGET/mypy-clients" clients/python/src
 }
 

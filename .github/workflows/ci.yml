@@ -63,6 +63,7 @@ jobs:
           - rabbitmq-4,torture
           - cluster-variants
           - cluster-long
+          - kubernetes
           - fuzz
           - packages
     runs-on: ubuntu-24.04
@@ -81,7 +82,7 @@ jobs:
           node-version: 22
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: mamba-org/setup-micromamba@v2
-        if: matrix.stages == 'clients-runtimes'
+        if: matrix.stages == 'clients-runtimes' || matrix.stages == 'kubernetes'
       - run: cargo xtask test --install --only ${{ matrix.stages }}
 
   packages:

@@ -1,5 +1,4 @@
-//! The settings that the image, the compose file and the manifests in the documentation pass to the
-//! program.
+//! The settings that the image, the compose file and the Kubernetes manifests pass to the program.
 //!
 //! Invariant: each of these settings exists. The program would ignore a misspelt variable.
 
@@ -10,6 +9,14 @@ const DOCKERFILE: &str = include_str!("../../Dockerfile");
 const COMPOSE: &str = include_str!("../../docker-compose.yml");
 const PARTITIONED: &str = include_str!("../../deploy/partitioned.env");
 const SCALED: &str = include_str!("../../deploy/scaled.env");
+const KUBERNETES: &str = concat!(
+    include_str!("../../deploy/kubernetes/base/backup.yaml"),
+    include_str!("../../deploy/kubernetes/base/restore.yaml"),
+    include_str!("../../deploy/kubernetes/cluster/coordinators.yaml"),
+    include_str!("../../deploy/kubernetes/cluster/counters.yaml"),
+    include_str!("../../deploy/kubernetes/cluster/kustomization.yaml"),
+    include_str!("../../deploy/kubernetes/single/node.yaml"),
+);
 
 /// All variables with the prefix `HEADCOUNT_` in `text`.
 fn variables(text: &str) -> Vec<&str> {
@@ -25,7 +32,7 @@ fn the_image_the_compose_file_and_the_manifests_use_settings_that_exist() {
     let help = commands.map(|command| run(&[command, "--help"]).stdout);
     let dockerfile = variables(DOCKERFILE);
     let compose = variables(COMPOSE);
-    let kubernetes = variables(include_str!("../../docs/kubernetes.md"));
+    let kubernetes = variables(KUBERNETES);
     let systemd = variables(include_str!("../../deploy/headcount.service"));
     let scaled = [variables(PARTITIONED), variables(SCALED)].concat();
     for named in [&dockerfile, &compose, &kubernetes, &systemd, &scaled] {

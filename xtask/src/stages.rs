@@ -77,7 +77,7 @@ const QUICK: [&str; 4] = ["fmt", "tidy", "unit", "doc-tests"];
 type Stage = (&'static str, Level, &'static str);
 
 /// Each level begins with the stages that need no tools, and so run during the installation.
-const STAGES: [Stage; 37] = [
+const STAGES: [Stage; 38] = [
     ("build", Test, ""),
     ("tidy", Test, ""),
     ("unit", Test, ""),
@@ -123,6 +123,7 @@ const STAGES: [Stage; 37] = [
     ("rabbitmq-4", All, "rabbitmq rabbitmq-4"),
     ("cluster-variants", All, "rabbitmq haproxy"),
     ("cluster-long", All, "rabbitmq promtool"),
+    ("kubernetes", All, "rabbitmq kubernetes"),
     ("torture", All, "rabbitmq"),
     ("instructions", All, "valgrind"),
     ("fuzz", All, "c++ cargo-fuzz"),

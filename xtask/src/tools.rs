@@ -152,14 +152,35 @@ fn chdb() -> Tool {
     }
 }
 
+/// The script that installs `packages` from conda-forge into the environment `name`.
+fn conda_install(name: &str, packages: &str) -> String {
+    format!(
+        "conda=$(command -v micromamba || command -v mamba || command -v conda) ||\n\
+         {{ echo 'installing {packages} needs micromamba, mamba or conda' >&2; exit 1; }}\n\
+         \"$conda\" create -qy -p \"$TOOLS/{name}\" --override-channels -c conda-forge {packages}\n"
+    )
+}
+
+/// The control plane of Kubernetes, and kubectl.
+fn kubernetes() -> Tool {
+    const PACKAGES: &str = "kubernetes-server=1.34 kubernetes-client=1.34 etcd=3.4";
+    Tool {
+        install: conda_install("kubernetes", PACKAGES),
+        ..apt(
+            "kubernetes",
+            "python3 openssl iproute2",
+            r#""$TOOLS/kubernetes/bin/kube-apiserver" --version | grep -qF v1.34.
+            "$TOOLS/kubernetes/bin/kubectl" version --client
+            "$TOOLS/kubernetes/bin/etcd" --version
+            python3 --version && openssl version && ip -Version"#,
+        )
+    }
+}
+
 /// Valkey and Kvrocks. Debian has neither in a current version.
 fn peers() -> Tool {
     Tool {
-        install: "conda=$(command -v micromamba || command -v mamba || command -v conda) ||\n\
-                  { echo 'Valkey and Kvrocks need micromamba, mamba or conda' >&2; exit 1; }\n\
-                  \"$conda\" create -qy -p \"$TOOLS/peers\" --override-channels -c conda-forge \
-                  valkey-server=9.1 kvrocks=2.14\n"
-            .to_owned(),
+        install: conda_install("peers", "valkey-server=9.1 kvrocks=2.14"),
         ..apt(
             "peers",
             "",
@@ -308,6 +329,7 @@ fn pinned() -> Vec<Tool> {
         python_library("cloudevents", "2.2.0"),
         chdb(),
         peers(),
+        kubernetes(),
         Tool {
             packages: "python3 python3-venv chromium",
             // The tests use this environment, whatever is on the path.

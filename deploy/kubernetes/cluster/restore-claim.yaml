@@ -1,0 +1,11 @@
+# The empty volume for a restore. Keep its size and storage class the same as in counters.yaml.
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: data-counter-0
+  namespace: headcount
+  labels: {app.kubernetes.io/name: headcount, app.kubernetes.io/component: counter}
+spec:
+  accessModes: [ReadWriteOnce]
+  resources:
+    requests: {storage: 25Gi}
