@@ -404,7 +404,8 @@ async fn old_books_are_continued() {
         let printed = tells(service.dir.path(), &command, 0, "");
         let rows = printed
             .lines()
-            .filter_map(|line| serde_json::from_str::<Value>(line).ok());
+            .filter_map(|line| serde_json::from_str::<Value>(line).ok())
+            .filter(|row| row["warning"].is_null());
         Vec::from_iter(rows.filter(|row| row["meter"] == "cost" || row["tenant"] != "acme"))
     };
     let billed = close("2025-05-04")
