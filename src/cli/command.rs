@@ -265,7 +265,8 @@ Count a list of ids for one tenant:
     /// Without EPOCH and FROM-TO the command asks the coordinator what is missing: batches that no
     /// counter holds, and counters that are not complete while no complete counter is left.
     /// Everything listed is then treated as lost, and the counters continue with what they hold.
-    /// First bring back every counter and disk that can still come back.
+    /// First bring back every counter and disk that can still come back. After a change of brokers,
+    /// first let the counters empty their queues on the old broker.
     ///
     /// Each counter is accepted with the loss that it had when it was listed. A counter that
     /// restarts or loses data again before the acceptance reaches it does not become complete; the

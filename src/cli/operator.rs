@@ -236,6 +236,14 @@ fn one_range(plan: &LossPlan, epoch: &str, range: &str) -> Result<LossRequest, S
     })
 }
 
+/// No node can see into a former broker, so the plan is the same whether or not it was drained.
+const CHECK_FIRST: &str = "\
+    First bring back every counter and every disk that can still come back.\n\
+    If the cluster has changed brokers, this list cannot show acknowledged posts that wait on the \
+    old broker. Check there with `rabbitmqctl list_queues -p VHOST name messages` that every queue \
+    with `.items.` in its name is empty. If one is not, run its counter on the old broker until it \
+    is.";
+
 fn explain(request: &LossRequest, plan: &LossPlan) -> String {
     let mut text = String::from("This permanently accepts the loss of:\n");
     for loss in &request.missing {
@@ -260,7 +268,7 @@ fn explain(request: &LossRequest, plan: &LossPlan) -> String {
         ));
     }
     text.push_str("Voids and erasures may be among the losses: their items then count again.\n");
-    text.push_str("First bring back every counter and every disk that can still come back.");
+    text.push_str(CHECK_FIRST);
     text
 }
 

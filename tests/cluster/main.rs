@@ -34,6 +34,8 @@ mod risks;
 mod security;
 mod taking_back;
 mod testkit;
+#[path = "../common/texts.rs"]
+mod texts;
 mod waiting;
 
 use headcount_testkit::cluster::{ending, invariant_checker};

@@ -31,5 +31,7 @@ mod risks;
 mod security;
 mod sockets;
 mod storage;
+#[path = "../common/texts.rs"]
+mod texts;
 
 use headcount_testkit::{checker, node};

@@ -6,5 +6,6 @@ pub(crate) mod alerts;
 pub(crate) mod operator;
 pub(crate) mod procedures;
 pub(crate) mod rolling;
+pub(crate) mod runbooks;
 pub(crate) mod shares;
 pub(crate) mod status;

@@ -82,7 +82,7 @@ pub(super) fn restore(cluster: &Cluster, from: &str, name: &str) {
 }
 
 /// Makes the directory of a counter by the first command below a heading.
-fn restore_by(heading: &str, cluster: &Cluster, from: (&str, &str), name: &str) {
+pub(super) fn restore_by(heading: &str, cluster: &Cluster, from: (&str, &str), name: &str) {
     let own = format!("{} --name {name}", cluster.data_dir(name).display());
     let replaced = [from, ("/var/lib/headcount/c1 --name c1", &own)];
     let ran = docs::run(&docs::commands(heading)[0], &replaced);

@@ -4,6 +4,7 @@
 //! and prints the block of text that follows it.
 
 use crate::node::Node;
+use crate::texts::texts_in;
 use headcount_testkit::docs::try_run;
 
 /// Follows a page against a new service, in an empty directory. Returns the service.
@@ -47,6 +48,18 @@ fn the_guide_to_closing_is_true() {
 #[test]
 fn the_guide_to_deleting_is_true() {
     follow(include_str!("../../../docs/deleting.md"));
+}
+
+#[test]
+fn the_guide_to_forgetting_is_true() {
+    let node = follow(include_str!("../../../docs/forgetting.md"));
+    let people = ["ann@example.com", "bob@example.com", "eve@example.com"];
+    assert_eq!(texts_in(node.data_dir(), &people), ["eve@example.com"]);
+}
+
+#[test]
+fn the_guide_to_undoing_is_true() {
+    follow(include_str!("../../../docs/undoing.md"));
 }
 
 #[test]

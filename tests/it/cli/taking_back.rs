@@ -362,6 +362,30 @@ fn purge_succeeds_only_if_every_counter_began_and_ended() {
     }
 }
 
+/// The responses are a real node's. They are replayed, so that the restart is always in time.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restart_fails_a_purge_of_readings() {
+    let mut node = Node::start(&[]);
+    User::of(node.url()).ok("purge --readings");
+    let mut begun = node.get("/purge?readings=true").await.json;
+    begun["counters"][0]["running"] = json!(true);
+    node.kill_and_restart(&[]);
+    let of_readings = node.get("/purge?readings=true").await.json;
+    let plain = node.get("/purge").await.json;
+    let fake = server(move |(line, _), before| match before {
+        0 => ok(&begun),
+        _ if line.contains("readings=true") => ok(&of_readings),
+        _ => ok(&plain),
+    });
+    User::of(&fake.url).fails("purge --readings", "since its start");
+}
+
+#[test]
+fn an_older_service_fails_a_purge_of_readings() {
+    let fake = server(|_, _| answer("400 Bad Request", "", ""));
+    User::of(&fake.url).fails("purge --readings", "upgrade it");
+}
+
 #[test]
 fn an_older_service_is_named() {
     let fake = server(|_, _| answer("404 Not Found", "", ""));
