@@ -371,3 +371,69 @@ tests:
             exp_annotations:
               summary: "The last complete backup of a is more than 26 hours old"
               description: "Run headcount backup, and read its error. With the .deb: journalctl -u headcount-backup."
+  - interval: 1m
+    input_series:
+      - series: 'headcount_store_disk_free_bytes{instance="small"}'
+        values: '1e9x60'
+      - series: 'headcount_store_disk_bytes{instance="small"}'
+        values: '1e6x60'
+      - series: 'headcount_store_disk_free_bytes{instance="large"}'
+        values: '4e10x60'
+      - series: 'headcount_store_disk_bytes{instance="large"}'
+        values: '5e10x60'
+      - series: 'headcount_store_disk_free_bytes{instance="roomy"}'
+        values: '6e10x60'
+      - series: 'headcount_store_disk_bytes{instance="roomy"}'
+        values: '5e10x60'
+    alert_rule_test:
+      - eval_time: 14m
+        alertname: HeadcountDiskLow
+      - eval_time: 16m
+        alertname: HeadcountDiskLow
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: small
+            exp_annotations:
+              summary: "The disk of small is running out of space"
+              description: "Less than 1 GiB is free, or less than the store's size, which a compaction or a purge may need. Free some space, or grow the disk."
+          - exp_labels:
+              severity: warning
+              instance: large
+            exp_annotations:
+              summary: "The disk of large is running out of space"
+              description: "Less than 1 GiB is free, or less than the store's size, which a compaction or a purge may need. Free some space, or grow the disk."
+  - interval: 1m
+    input_series:
+      - series: 'headcount_readings_conflicting_total{instance="a"}'
+        values: '0x25 3x100'
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: HeadcountReadingsConflicting
+      - eval_time: 100m
+        alertname: HeadcountReadingsConflicting
+      - eval_time: 30m
+        alertname: HeadcountReadingsConflicting
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: a
+            exp_annotations:
+              summary: "a received readings that repeat an id with other values or dimensions"
+              description: "Only one version counts. The log names a tenant. Give each reading its own id, and each correction a greater revision."
+  - interval: 1m
+    input_series:
+      - series: 'headcount_api_key_expiry_timestamp_seconds{instance="a"}'
+        values: '1211400+0x60'
+    alert_rule_test:
+      - eval_time: 29m
+        alertname: HeadcountKeyExpiring
+      - eval_time: 31m
+        alertname: HeadcountKeyExpiring
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: a
+            exp_annotations:
+              summary: "An API key of a expires within two weeks"
+              description: "headcount key list shows which. Give its clients a new key, then revoke the old key."

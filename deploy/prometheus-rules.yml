@@ -59,6 +59,14 @@ groups:
         annotations:
           summary: "Counter {{ $labels.counter }} is {{ $value | humanizeDuration }} behind"
           description: "Check its disk and CPU. Posts are refused once it lags by queue-messages-max batches."
+      - alert: HeadcountDiskLow
+        expr: headcount_store_disk_free_bytes < clamp_min(headcount_store_disk_bytes, 2 ^ 30)
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is running out of space"
+          description: "Less than 1 GiB is free, or less than the store's size, which a compaction or a purge may need. Free some space, or grow the disk."
       - alert: HeadcountStoreFull
         expr: headcount_store_full > 0
         for: 1m
@@ -121,6 +129,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses or leaves out items: {{ $labels.reason }}"
           description: "headcount status has the tenants and the remedy. Fix the sender, then post the items again."
+      - alert: HeadcountReadingsConflicting
+        expr: increase(headcount_readings_conflicting_total[1h]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} received readings that repeat an id with other values or dimensions"
+          description: "Only one version counts. The log names a tenant. Give each reading its own id, and each correction a greater revision."
+      - alert: HeadcountKeyExpiring
+        expr: headcount_api_key_expiry_timestamp_seconds - time() < 14 * 86400
+        labels:
+          severity: warning
+        annotations:
+          summary: "An API key of {{ $labels.instance }} expires within two weeks"
+          description: "headcount key list shows which. Give its clients a new key, then revoke the old key."
       - alert: HeadcountCertificateExpiring
         expr: headcount_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         labels:

@@ -169,11 +169,20 @@ pub(super) fn start_of(whole: &Path, count: u16) -> String {
 }
 
 fn content(copied: &Copied) -> String {
-    let items = match &*copied.stores {
-        [only] => format!("{} items of {} tenants", only.items, only.tenants),
-        all => format!("{} items in {} partitions", copied.total().items, all.len()),
-    };
-    items + &and_readings(copied.total().reading_ids)
+    let total = copied.total();
+    let held = items_and_readings(total.items, total.reading_ids);
+    match &*copied.stores {
+        [only] => format!("{held} of {} tenants", only.tenants),
+        all => format!("{held} in {} partitions", all.len()),
+    }
+}
+
+/// Such as `5 items and 7 readings`. Readings are left out if there are none.
+pub(super) fn items_and_readings(items: u64, readings: u64) -> String {
+    match readings {
+        0 => format!("{items} items"),
+        _ => format!("{items} items and {readings} readings"),
+    }
 }
 
 /// Continues a summary of items, if there are readings too.

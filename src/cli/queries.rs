@@ -162,9 +162,10 @@ fn verify_stores(store: &StoreArgs) -> Result<bool, NodeError> {
         .iter()
         .map(|part| part.checksum)
         .fold(0, u64::wrapping_add);
+    let readings = super::backup::and_readings(found.iter().map(|part| part.reading_ids).sum());
     let intact = found.len();
     let total = format!(
-        "{intact} of {count} partitions are here and intact: {items} items, checksum \
+        "{intact} of {count} partitions are here and intact: {items} items{readings}, checksum \
          {checksum:016x}\n"
     );
     Ok(print(&total) && intact == dirs.len())

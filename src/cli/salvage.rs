@@ -6,7 +6,7 @@ use std::fmt::Write;
 use std::path::Path;
 
 use super::SalvageArgs;
-use super::backup::{and_readings, date, start_of};
+use super::backup::{date, items_and_readings, start_of};
 use super::print::print;
 use super::retry::warn;
 use crate::node::{self, FoundBackup, NodeError, Recount, Salvaged};
@@ -136,9 +136,9 @@ fn summary(
     };
     let loss = loss(lost, kind, !salvaged.damaged.is_empty(), others);
     let (to, items, tenants) = (to.display(), found.items, found.tenants);
-    let readings = and_readings(readings);
+    let held = items_and_readings(items, readings);
     Ok(format!(
-        "{text}{to} has {items} items of {tenants} tenants{readings}; {loss}\n"
+        "{text}{to} has {held} of {tenants} tenants; {loss}\n"
     ))
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use indicatif::{HumanBytes, HumanCount, HumanDuration};
 use jiff::Timestamp;
 use serde::Serialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::StatusArgs;
 use super::print::{print, print_json, print_screen};
@@ -18,7 +18,8 @@ use super::table::table;
 use crate::config::MEMORY_BYTES_MAX;
 use crate::node::{Expiry, date};
 use headcount_client::{
-    ClientError, CounterStatus, FlaggedItems, Growth, HealthCheck, Nodes, PublicClient,
+    ClientError, CounterFigures, CounterStatus, FlaggedItems, Growth, HealthCheck, Nodes,
+    PublicClient,
 };
 
 /// Interval between two screens.
@@ -60,6 +61,9 @@ struct ClusterStatus {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     partitions_down: BTreeMap<u16, String>,
     counters: Vec<CounterStatus>,
+    /// In the order of `counters`, into which [`Self::json`] merges them.
+    #[serde(skip)]
+    figures: Vec<CounterFigures>,
     /// What is wrong with counters, or was recently.
     notes: Vec<Note>,
     /// The certificates that expire soon, or have expired.
@@ -127,6 +131,7 @@ impl ClusterStatus {
             why_not_reads,
             partitions_down: partitions_down(&counters),
             counters,
+            figures: nodes.figures,
             growth: growth.ok(),
             flagged: flagged.unwrap_or_default(),
         })
@@ -142,6 +147,17 @@ impl ClusterStatus {
         };
         let accepts_all = self.writes && self.wrong_clock.is_none();
         accepts_all && self.reads && self.counters.iter().all(is_well)
+    }
+
+    fn json(&self) -> Value {
+        let mut status = json!(self);
+        for (index, figures) in self.figures.iter().enumerate() {
+            let counter = &mut status["counters"][index];
+            if let (Value::Object(counter), Value::Object(figures)) = (counter, json!(figures)) {
+                counter.extend(figures);
+            }
+        }
+        status
     }
 
     fn text(&self) -> String {
@@ -169,9 +185,10 @@ impl ClusterStatus {
             let _ = writeln!(text, "partition {partition}: {why}");
         }
         let head = [
-            "COUNTER", "STATE", "ITEMS", "LAG", "QUEUE", "DISK", "MEMORY", "RELEASE",
+            "COUNTER", "STATE", "ITEMS", "READINGS", "LAG", "QUEUE", "DISK", "FREE", "MEMORY",
+            "RELEASE",
         ];
-        let rows = self.counters.iter().map(row);
+        let rows = self.counters.iter().zip(&self.figures).map(row);
         text += "\n";
         let head = [head.map(str::to_owned)].into_iter();
         text += &table(2, head.chain(rows).collect());
@@ -346,10 +363,10 @@ fn flagged(rows: &[FlaggedItems]) -> String {
 fn growing(growth: &Growth) -> String {
     let about = if growth.approximate { "~" } else { "" };
     let row = |tenant: &str, new: u64| [tenant.to_owned(), format!("{about}{}", HumanCount(new))];
-    let head = ["FASTEST TENANTS".to_owned(), "NEW ITEMS".to_owned()];
+    let head = ["FASTEST TENANTS".to_owned(), "NEW".to_owned()];
     let rows = growth.tenants.iter().map(|of| row(&of.tenant, of.new));
     format!(
-        "\nNew items in the last {} s: {}\n{}",
+        "\nNew items and readings in the last {} s: {}\n{}",
         growth.seconds,
         HumanCount(growth.new),
         table(1, [head].into_iter().chain(rows).collect())
@@ -404,17 +421,21 @@ fn last_catch_up(counter: &CounterStatus) -> Option<String> {
     (ago_ms < CATCH_UP_SHOWN_MS).then(|| format!("{} s ago it {what}", ago_ms / 1_000))
 }
 
-fn row(counter: &CounterStatus) -> [String; 8] {
+fn row((counter, figures): (&CounterStatus, &CounterFigures)) -> [String; 10] {
     let known = |value: Option<u64>, show: fn(u64) -> String| value.map_or("-".to_owned(), show);
     [
         counter.name.clone(),
         state(counter).to_owned(),
         known(counter.items, |items| HumanCount(items).to_string()),
+        known(figures.readings, |count| HumanCount(count).to_string()),
         known(counter.lag_ms, |ms| format!("{:.1} s", ms as f64 / 1e3)),
         known(counter.queue_messages, |messages| {
             HumanCount(messages).to_string()
         }),
         known(counter.disk_bytes, |bytes| HumanBytes(bytes).to_string()),
+        known(figures.disk_free_bytes, |bytes| {
+            HumanBytes(bytes).to_string()
+        }),
         known(counter.memory_bytes, |bytes| HumanBytes(bytes).to_string()),
         counter.version.clone().unwrap_or_else(|| "-".to_owned()),
     ]
@@ -431,13 +452,13 @@ pub async fn status(args: &StatusArgs) -> Result<bool, ClientError> {
         if !args.watch {
             let status = status?;
             let written = match args.json {
-                true => print_json(&status),
+                true => print_json(&status.json()),
                 false => print(&status.text()),
             };
             return Ok(written && status.is_healthy());
         }
         let written = match (&status, args.json) {
-            (Ok(status), true) => print_json(status),
+            (Ok(status), true) => print_json(&status.json()),
             (Ok(status), false) => print_screen(&status.text()),
             (Err(error), true) => print_json(&json!({ "error": error.to_string() })),
             (Err(error), false) => print_screen(&format!("{}: {error}\n", args.node.url)),
@@ -480,6 +501,7 @@ mod tests {
             why_not_reads: None,
             partitions_down: BTreeMap::new(),
             counters: vec![counter("c1", "complete"), counter("counter-2", "complete")],
+            figures: vec![CounterFigures::default(); 2],
             notes: Vec::new(),
             certificates: Vec::new(),
             growth: None,
@@ -506,8 +528,8 @@ mod tests {
         for line in [
             "accepts posts: yes",
             "answers exactly: NO. No counter is complete.",
-            "COUNTER    STATE           ITEMS  LAG  QUEUE  DISK  MEMORY  RELEASE",
-            "c1         complete    1,234,567    -      -     -       -        -",
+            "COUNTER    STATE           ITEMS  READINGS  LAG  QUEUE  DISK  FREE  MEMORY  RELEASE",
+            "c1         complete    1,234,567         -    -      -     -     -       -        -",
             "counter-2 reason: its queue was purged (7 s ago)",
         ] {
             assert!(text.lines().any(|other| other == line), "{line} in\n{text}");

@@ -62,7 +62,7 @@ async fn events_and_readings_survive_a_kill_and_a_lost_disk_in_partitions() {
     assert_eq!(ending::differences(&mut cluster, &ledger).await, []);
     let attempted = || ledger.tenants().map(|(_, attempted)| attempted);
     a_load_compares_a_sample(&mut cluster);
-    cluster.stop_and_verify(attempted().count() + 1, attempted().sum());
+    cluster.stop_and_verify(attempted().count() + 2, attempted().sum());
 }
 
 /// A cluster's responses do not say what became of a reading.

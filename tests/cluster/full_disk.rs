@@ -77,7 +77,11 @@ async fn a_counter_with_a_full_disk_gives_back_and_consumes_again_by_itself() {
     assert!(problem.contains("no room"), "{problem}");
     status(&mut cluster, &["c1 problem: ", "no room"], false);
     let prometheus = Prometheus::watch(&mut cluster).await;
-    let alerts = ["HeadcountStoreFull", "HeadcountCounterHalted"];
+    let alerts = [
+        "HeadcountDiskLow",
+        "HeadcountStoreFull",
+        "HeadcountCounterHalted",
+    ];
     prometheus.fires(&alerts).await;
     drop(prometheus);
     let held = cluster.counters(0).await.expect("listed")["c1"]["items"].clone();

@@ -25,6 +25,7 @@ mod kinds;
 mod lifecycle;
 mod log_lines;
 mod memory;
+mod monitoring;
 mod proxied_names;
 mod readme;
 mod risks;

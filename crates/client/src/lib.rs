@@ -34,8 +34,8 @@ pub use meters::{
 pub use node_url::{NodeUrl, build_client};
 pub use post::{FailedPost, Misses, PostOutcome};
 pub use public::{
-    CounterStatus, CountsRequest, Growth, HealthCheck, Nodes, PublicClient, TenantCount,
-    TenantGrowth,
+    CounterFigures, CounterStatus, CountsRequest, Growth, HealthCheck, Nodes, PublicClient,
+    TenantCount, TenantGrowth,
 };
 pub use reading::Reading;
 pub use reading_list::{ListedReading, ReadingsPage, ReadingsRequest};

@@ -118,7 +118,7 @@ pub struct CounterStatus {
 pub struct Growth {
     /// Up to 20 tenants, the fastest first.
     pub tenants: Vec<TenantGrowth>,
-    /// The new items of all tenants.
+    /// The new items and readings of all tenants.
     pub new: u64,
     /// Duration of the time in which they were counted, until now, in seconds.
     pub seconds: u64,
@@ -189,6 +189,41 @@ pub struct Nodes {
     /// What is not possible until all nodes have agreed on the newest format; absent after that.
     #[serde(default)]
     pub older_format: Option<String>,
+    /// Further figures for each of `counters`, in the same order.
+    #[serde(skip)]
+    pub figures: Vec<CounterFigures>,
+}
+
+/// Figures beyond [`CounterStatus`]. Unreachable counters, and releases up to 0.5, report none.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct CounterFigures {
+    /// The number of readings, voided or not.
+    pub readings: Option<u64>,
+    /// The number of changes to stored readings since the counter started.
+    pub corrections: Option<u64>,
+    /// The free space on the counter's file system, in bytes.
+    pub disk_free_bytes: Option<u64>,
+}
+
+#[derive(Deserialize)]
+struct Figures {
+    counters: Vec<CounterFigures>,
+}
+
+/// Decodes both views of `GET /counters` from one answer.
+#[derive(Deserialize)]
+#[serde(try_from = "serde_json::Value")]
+struct NodesWithFigures(Nodes);
+
+impl TryFrom<serde_json::Value> for NodesWithFigures {
+    type Error = serde_json::Error;
+
+    fn try_from(answer: serde_json::Value) -> Result<Self, Self::Error> {
+        let mut nodes = Nodes::deserialize(&answer)?;
+        nodes.figures = Figures::deserialize(&answer)?.counters;
+        Ok(Self(nodes))
+    }
 }
 
 impl PublicClient {
@@ -304,7 +339,8 @@ impl PublicClient {
     /// [`ClientError`].
     pub async fn nodes(&self) -> Result<Nodes, ClientError> {
         let request = self.http.get(endpoint(&self.base, "counters")?);
-        self.ask(request).await
+        let NodesWithFigures(nodes) = self.ask(request).await?;
+        Ok(nodes)
     }
 
     /// Returns the tenants that grow fastest.

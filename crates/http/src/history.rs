@@ -25,6 +25,8 @@ pub(crate) struct NodeSample {
     posted: f64,
     /// Items that are counted, over all tenants; none if no counter of a partition answered.
     pub(crate) items: Option<u64>,
+    /// Readings of all tenants; none if no counter of a partition reports them.
+    pub(crate) readings: Option<u64>,
     /// Each counter that answered.
     counters: Vec<CounterSample>,
     /// The histogram of appends: upper bounds in seconds, and the number of appends up to each.
@@ -37,8 +39,10 @@ struct CounterSample {
     partition: Option<Partition>,
     name: String,
     items: u64,
+    readings: Option<u64>,
     /// Since it started.
     duplicates: u64,
+    corrections: Option<u64>,
 }
 
 /// What happened between two readings. Rates are per second.
@@ -48,10 +52,12 @@ pub(crate) struct Point {
     pub(crate) time_ms: u64,
     /// Items in posts that this node acknowledged, with duplicates.
     posted: f64,
-    /// Ids that were counted for the first time, whichever node got them, less those taken back.
+    /// New items and readings, whichever node got them, less the items taken back.
     new: f64,
     /// Items that had been counted before, whichever node got them.
     duplicates: f64,
+    /// Changes to stored readings, whichever node got them.
+    corrections: f64,
     /// Half of the appends took at most this long, in milliseconds; none if there were none.
     append_p50_ms: Option<f64>,
     /// 99 of 100 appends took at most this long, in milliseconds.
@@ -92,18 +98,23 @@ impl NodeSample {
         });
         let items = counters.clone();
         let items = items.map(|(of, status)| (of, status.map(|status| status.items)));
+        let readings = counters.clone();
+        let readings = readings.map(|(of, status)| (of, status.and_then(|status| status.readings)));
         let counters = counters.filter_map(|(partition, status)| {
             status.map(|status| CounterSample {
                 partition,
                 name: status.name.clone(),
                 items: status.items,
+                readings: status.readings,
                 duplicates: status.duplicates,
+                corrections: status.corrections,
             })
         });
         Self {
             at,
             posted: posted.sum(),
             items: over_partitions(items),
+            readings: over_partitions(readings),
             counters: counters.collect(),
             appends: buckets.collect(),
         }
@@ -122,12 +133,17 @@ impl NodeSample {
         let items = self.items.zip(before.items);
         let new = items.map(|(now, before)| now.saturating_sub(before));
         // A counter that returns may have items that were taken back meanwhile: they are not new.
-        let new = new.min(self.growth(before, |counter| counter.items));
-        let duplicates = self.growth(before, |counter| counter.duplicates);
+        let new = new.min(self.growth(before, |counter| Some(counter.items)));
+        let readings = self.readings.zip(before.readings);
+        let readings = readings.map(|(now, before)| now.saturating_sub(before));
+        let readings = readings.min(self.growth(before, |counter| counter.readings));
+        let duplicates = self.growth(before, |counter| Some(counter.duplicates));
+        let corrections = self.growth(before, |counter| counter.corrections);
         Point {
             time_ms,
             posted: (self.posted - before.posted).max(0.0) / seconds,
-            new: new.unwrap_or(0) as f64 / seconds,
+            new: (new.unwrap_or(0) + readings.unwrap_or(0)) as f64 / seconds,
+            corrections: corrections.unwrap_or(0) as f64 / seconds,
             duplicates: duplicates.unwrap_or(0) as f64 / seconds,
             append_p50_ms: quantile_ms(&appends, 0.5),
             append_p99_ms: quantile_ms(&appends, 0.99),
@@ -135,11 +151,14 @@ impl NodeSample {
     }
 
     /// How much a value has grown, by the counters of both readings at which it has not fallen.
-    fn growth(&self, before: &Self, value: fn(&CounterSample) -> u64) -> Option<u64> {
+    fn growth(&self, before: &Self, value: fn(&CounterSample) -> Option<u64>) -> Option<u64> {
         over_partitions(self.counters.iter().filter_map(|now| {
             let mut before = before.counters.iter();
             let before = before.find(|it| it.partition == now.partition && it.name == now.name)?;
-            Some((now.partition, Some(value(now).checked_sub(value(before))?)))
+            Some((
+                now.partition,
+                Some(value(now)?.checked_sub(value(before)?)?),
+            ))
         }))
     }
 }
@@ -265,6 +284,24 @@ mod tests {
         assert_eq!(erased.since(&full, 1).new, 0.0);
         let outdated_returns = reading(2, &[15, 900]);
         assert_eq!(outdated_returns.since(&erased, 2).new, 5.0);
+    }
+
+    #[test]
+    fn readings_are_new_unless_an_upgrade_reveals_them() {
+        let begun = Instant::now();
+        let sample = |second, readings, corrections| {
+            let status = Status {
+                readings,
+                corrections,
+                ..Status::default()
+            };
+            let at = begun + Duration::from_secs(second);
+            NodeSample::new(at, [(None, Some(&status))].into_iter(), "")
+        };
+        let upgraded = sample(1, Some(900), Some(0));
+        assert_eq!(upgraded.since(&sample(0, None, None), 1).new, 0.0);
+        let point = sample(2, Some(907), Some(3)).since(&upgraded, 2);
+        assert_eq!((point.new, point.corrections), (7.0, 3.0));
     }
 
     #[test]

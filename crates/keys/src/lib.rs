@@ -119,6 +119,14 @@ impl Keys {
         self.0.load().is_some()
     }
 
+    /// The earliest expiry after `now_ms`, in milliseconds since the Unix epoch.
+    #[must_use]
+    pub fn next_expiry_ms(&self, now_ms: u64) -> Option<u64> {
+        let keys = self.0.load_full()?;
+        let expiries = keys.values().filter_map(|key| key.expires_at_ms);
+        expiries.filter(|&at_ms| at_ms > now_ms).min()
+    }
+
     /// Whether a key that was found before is still accepted, as it was then.
     #[must_use]
     pub fn accept(&self, key: &Arc<ActiveKey>, now_ms: impl FnOnce() -> u64) -> bool {
@@ -194,6 +202,8 @@ mod tests {
         assert_eq!(found.name, "importer");
         assert!(keys.accept(&found, || 999) && !keys.accept(&found, || 1_000));
         assert!(find(text.reveal(), 1_000).is_none());
+        assert_eq!(keys.next_expiry_ms(999), Some(1_000));
+        assert_eq!(keys.next_expiry_ms(1_000), None);
         let other = text.reveal().to_uppercase();
         for given in ["", "importer", &other] {
             assert!(find(given, 0).is_none(), "{given}");

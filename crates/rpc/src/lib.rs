@@ -209,7 +209,7 @@ pub struct Status {
     pub name: String,
     /// Whether it has everything that it should have.
     pub complete: bool,
-    /// Tenants with items: an estimate if there are more than 16,384.
+    /// Tenants with items or readings: an estimate if there are more than 16,384.
     pub tenants: u64,
     /// Items counted, over all tenants.
     pub items: u64,
@@ -275,6 +275,15 @@ pub struct Status {
     /// Readings that contradicted a known version, in this incarnation.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub conflicts: u64,
+    /// Readings of all tenants, voided or not. Release 0.5 omits this field and the next two.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub readings: Option<u64>,
+    /// Changes to known readings, in this incarnation. They are not among the duplicates.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub corrections: Option<u64>,
+    /// Free bytes on the store's file system.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk_free_bytes: Option<u64>,
     /// When its node's certificate expires, in milliseconds since the Unix epoch, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate_expires_ms: Option<u64>,

@@ -51,6 +51,8 @@ use headcount_model::{
 pub struct StoreStats {
     /// Size of the store's files, in bytes.
     pub disk_bytes: u64,
+    /// Free space on the store's file system, in bytes, if the file system reports it.
+    pub disk_free_bytes: Option<u64>,
     /// Memory that grows with the number of keys, in bytes: memtables, filters, indexes.
     pub memory_bytes: u64,
     /// Number of sorted runs; 0 for a store without runs.
@@ -112,6 +114,12 @@ pub trait Store: Send + 'static {
     /// Takes the readings of the last insert that may not take effect as sent, with the reasons.
     fn take_misses(&mut self) -> Vec<(GroupName, ItemHash, headcount_model::Miss)> {
         Vec::new()
+    }
+
+    /// Takes the number of corrections since the last call: inserted versions that changed or
+    /// voided a known reading without a conflict.
+    fn take_corrections(&mut self) -> u64 {
+        0
     }
 
     /// Does the same as [`insert_all`](Self::insert_all) for one tenant.

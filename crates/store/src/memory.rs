@@ -24,6 +24,7 @@ use crate::disk::chunk::record::{Change, Record};
 use crate::disk::memtable::meters::Meters;
 use crate::disk::meters::answer::Begun;
 use crate::disk::meters::records::Records;
+use crate::disk::meters::staged::is_correction;
 use crate::state::growth_sample::GrowthSample;
 use crate::state::key_totals::KeyTotals;
 use crate::state::tenants::{Tenants, TenantsCopy, take_off};
@@ -42,6 +43,7 @@ pub struct MemoryStore {
     staged: WriteBatch,
     staged_keys: HashSet<Key>,
     misses: Vec<(GroupName, ItemHash, Miss)>,
+    corrections: u64,
     position: Position,
     /// The keys of the open ingest.
     ingest: Option<BTreeMap<GroupName, BTreeSet<ItemHash>>>,
@@ -232,6 +234,7 @@ impl MemoryStore {
             staged: WriteBatch::default(),
             staged_keys: HashSet::new(),
             misses: Vec::new(),
+            corrections: 0,
             position: Position::default(),
             ingest: None,
             is_full: Arc::default(),
@@ -306,6 +309,8 @@ impl Store for MemoryStore {
                     staged.for_each(|(group, _)| _ = add_reading(&mut before, group, *hash));
                     let miss = (items.tenant.version()).and_then(|it| before.versions.miss(&it));
                     (self.misses).extend(miss.map(|it| (items.tenant.clone(), *hash, it)));
+                    let corrects = |version| is_correction(&before.versions, &version, miss);
+                    self.corrections += u64::from(items.tenant.version().is_some_and(corrects));
                     if add_reading(&mut before, &items.tenant, *hash) {
                         self.staged.add_reading(items.tenant.clone(), *hash);
                         added += 1;
@@ -334,6 +339,10 @@ impl Store for MemoryStore {
             }
         }
         Ok(added)
+    }
+
+    fn take_corrections(&mut self) -> u64 {
+        std::mem::take(&mut self.corrections)
     }
 
     fn take_misses(&mut self) -> Vec<(GroupName, ItemHash, Miss)> {
@@ -567,6 +576,7 @@ impl StoreReader for MemoryReader {
     fn stats(&self) -> StoreStats {
         StoreStats {
             disk_bytes: 0,
+            disk_free_bytes: None,
             memory_bytes: (self.shared.items.read().keys.len() * KEY_BYTES) as u64,
             runs: 0,
             memory_wanted_bytes: None,

@@ -22,7 +22,7 @@ pub struct Difference {
 /// The result of a recount.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Recount {
-    /// Number of tenants recounted.
+    /// Number of tenants with items or readings.
     pub tenants: u64,
     /// Number of items: the ids less the voids.
     pub items: u64,
@@ -127,6 +127,8 @@ pub fn recount_part(
     } = reader.snapshot()?;
     let mut counts = counts()?;
     let mut report = Recount::default();
+    let second_pass = (committed.reading_ids() > 0).then(|| (reader.snapshot()?.counts)());
+    let mut tenants = TenantTally::new(second_pass.transpose()?.into_iter().flatten());
     let partitioning = committed.partitioning();
     let mut next_items = items.next().transpose()?;
     let mut stored = counts.next().transpose()?;
@@ -150,7 +152,7 @@ pub fn recount_part(
             known = counts_of_it.into_vec();
             stored = counts.next().transpose()?;
         }
-        report.tenants += u64::from(tenant.is_ids());
+        report.tenants += u64::from(tenants.is_new(&tenant)?);
         if known != recounted {
             report.differences.push(Difference {
                 tenant,
@@ -163,6 +165,43 @@ pub fn recount_part(
         report.add(&group?, part);
     }
     Ok(report)
+}
+
+/// Finds each tenant once among ascending groups, in constant memory. All groups of readings sort
+/// before all groups of ids, so a second pass over the groups finds the tenants that have both.
+pub(crate) struct TenantTally<I> {
+    second_pass: I,
+    /// The last group of the second pass.
+    reached: Option<GroupName>,
+    has_readings: bool,
+}
+
+impl<I: Iterator<Item = Result<GroupCounts, StoreError>>> TenantTally<I> {
+    pub(crate) fn new(second_pass: I) -> Self {
+        Self {
+            second_pass,
+            reached: None,
+            has_readings: false,
+        }
+    }
+
+    /// Whether `group` is its tenant's first group of reading ids or item ids.
+    pub(crate) fn is_new(&mut self, group: &GroupName) -> Result<bool, StoreError> {
+        if group.kind() == GroupKind::ReadingIds {
+            self.has_readings = true;
+            return Ok(true);
+        }
+        if !(self.has_readings && group.is_ids()) {
+            return Ok(group.is_ids());
+        }
+        let readings = Some(GroupName::of_reading_ids(group.tenant()));
+        while self.reached < readings
+            && let Some((next, _)) = self.second_pass.next().transpose()?
+        {
+            self.reached = Some(next);
+        }
+        Ok(self.reached != readings)
+    }
 }
 
 fn count(items: &TenantItems, partitioning: Partitioning, counts: &mut [u64]) {

@@ -56,12 +56,14 @@ metrics! {
         "Open HTTP connections";
     CERTIFICATE_EXPIRY: Gauge "headcount_tls_certificate_expiry_timestamp_seconds" [],
         "Earliest expiry in the chain of `tls-cert-file`, in seconds since the Unix epoch";
+    KEY_EXPIRY: Gauge "headcount_api_key_expiry_timestamp_seconds" [],
+        "Next expiry of a valid API key, in seconds since the Unix epoch; absent if none expires";
     LAST_BACKUP: Gauge "headcount_last_backup_timestamp_seconds" [],
         "Start of the last complete backup, in seconds since the Unix epoch; absent before one";
     READY: Gauge "headcount_ready" ["for"],
         "Whether the node is ready for `writes` and for `reads`, as in `GET /readyz`";
     ITEMS_ACCEPTED: Counter "headcount_items_accepted_total" [],
-        "Items in acknowledged requests, with duplicates";
+        "Items and readings in acknowledged requests, with duplicates";
     ITEMS_FLAGGED: Counter "headcount_items_flagged_total" ["outcome", "reason"],
         "Items that were `refused`, `left-out` or `warned` of, as in `GET /flagged`";
     POSTS_UNREAD: Counter "headcount_posts_unread_total" ["reason"],
@@ -98,11 +100,13 @@ metrics! {
     BROKER_NODES: Gauge "headcount_broker_nodes" [],
         "Nodes of the broker; requires `management-url`";
     ITEMS_COUNTED: Counter "headcount_items_counted_total" [],
-        "Items that this counter counted for the first time";
+        "Items and readings that this counter counted for the first time";
     ITEMS_DUPLICATE: Counter "headcount_items_duplicate_total" [],
-        "Duplicates: items that this counter had counted before";
+        "Duplicates: items and readings that this counter had counted before, except corrections";
     ITEMS_ERASED: Counter "headcount_items_erased_total" [],
         "Items that this counter dropped because they arrived after the erasure of their tenant";
+    READINGS_CORRECTED: Counter "headcount_readings_corrected_total" [],
+        "Changes to stored readings: a greater revision, another meter, an earlier time or a void";
     READINGS_CONFLICTING: Counter "headcount_readings_conflicting_total" [],
         "Readings that repeated an id, a revision and a meter with other values or dimensions";
     COMMIT_SECONDS: Histogram "headcount_commit_duration_seconds" [],
@@ -121,8 +125,12 @@ metrics! {
         "Tenants of this counter";
     ITEMS: Gauge "headcount_items" [],
         "Items of this counter";
+    READINGS: Gauge "headcount_readings" [],
+        "Readings of this counter, including voided readings";
     STORE_DISK_BYTES: Gauge "headcount_store_disk_bytes" [],
         "Bytes of the store's files";
+    STORE_DISK_FREE_BYTES: Gauge "headcount_store_disk_free_bytes" [],
+        "Free bytes on the store's file system; the minimum if partitions are on several";
     STORE_MEMORY_BYTES: Gauge "headcount_store_memory_bytes" [],
         "Bytes of the store's memtables, filters and indexes";
     STORE_RUNS: Gauge "headcount_store_runs" [],
@@ -152,6 +160,8 @@ metrics! {
         "Tenants of the counter";
     COUNTER_ITEMS: Gauge "headcount_counter_items" ["counter"],
         "Items of the counter";
+    COUNTER_READINGS: Gauge "headcount_counter_readings" ["counter"],
+        "Readings of the counter, including voided readings; absent for release 0.5 and older";
     COUNTER_EPOCHS: Gauge "headcount_counter_epochs" ["counter"],
         "Epochs in the counter's position";
     COUNTER_HOLES: Gauge "headcount_counter_holes" ["counter"],

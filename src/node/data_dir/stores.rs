@@ -107,6 +107,7 @@ pub(crate) fn open_store(
         tracing::info!(
             tenants = committed.tenants(),
             items = committed.items(),
+            readings = committed.reading_ids(),
             complete = committed.complete(),
             took_ms,
             "store opened"

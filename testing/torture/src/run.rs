@@ -222,7 +222,9 @@ async fn torment_and_check(mut scene: Scene<'_>, start: &Start, args: &Args, his
     }
     let attempted = || ledger.tenants().map(|(_, attempted)| attempted);
     let items = attempted().sum();
-    scene.cluster.stop_and_verify(attempted().count(), items);
+    // One more tenant has only readings.
+    let tenants = attempted().count() + 1;
+    scene.cluster.stop_and_verify(tenants, items);
     if differences.is_empty() {
         history.note(Entry::Verified { items });
     }

@@ -227,6 +227,32 @@ async fn an_old_backup_raises_an_alert_until_the_next_one() {
     prometheus.is_quiet().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn an_expiring_key_and_conflicting_readings_raise_alerts() {
+    let (data, probes) = (TempDir::new().expect("made"), free_address().to_string());
+    let dir = data.path().display().to_string();
+    let key = |args: &[&str]| {
+        let ran = run(&[&["key"], args, &["--data-dir", &dir]].concat());
+        assert!(ran.status.success(), "{}", ran.stderr);
+        ran.stdout.trim().to_owned()
+    };
+    key(&["add", "old", "--scope=write", "--expires=13d"]);
+    let lasting = key(&["add", "new", "--scope=write"]);
+    let node = Node::start_in(data.path(), &["--probe-listen", &probes]);
+    let http = client_builder().build().expect("a client");
+    let prometheus = Prometheus::watch_at(vec![probes], http).await;
+    prometheus.fires(&["HeadcountKeyExpiring"]).await;
+    key(&["revoke", "old"]);
+    prometheus.is_quiet().await;
+    for seats in [1, 2] {
+        let reading = serde_json::json!({"tenant": "a", "id": "1", "values": {"seats": seats}});
+        let post = node.request(reqwest::Method::POST, "/readings");
+        let answer = ApiResponse::of(post.bearer_auth(&lasting).json(&reading)).await;
+        assert_eq!(answer.status, 200, "{}", answer.text);
+    }
+    prometheus.fires(&["HeadcountReadingsConflicting"]).await;
+}
+
 /// Publishes two batches with one id and different items to the queue of a counter.
 fn publish_a_fork(cluster: &Cluster, counter: &str) {
     let port = cluster.broker.node(0).port();

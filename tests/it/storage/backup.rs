@@ -179,7 +179,7 @@ const SERVE: &str = "serve --listen 127.0.0.1:0 --partitions auto --data-dir";
 
 /// Runs a command in `dir`, which must end with `code` and print `text`.
 #[track_caller]
-pub(super) fn tells(dir: &Path, args: &str, code: i32, text: &str) -> String {
+pub(crate) fn tells(dir: &Path, args: &str, code: i32, text: &str) -> String {
     let ran = process::run(headcount().current_dir(dir).args(args.split(' ')), "");
     let told = ran.stdout + &ran.stderr;
     assert!(

@@ -25,6 +25,8 @@ pub(crate) struct TaskStats {
     pub applied: u64,
     /// Items that had been counted before.
     pub duplicates: u64,
+    /// Changes to known readings. They are not among the duplicates.
+    pub corrections: u64,
     /// Mean duration of the last commits, in microseconds.
     pub commit_us: u64,
     /// Batches that were redelivered.

@@ -19,7 +19,7 @@ pub enum Applied {
     Counted {
         /// Items that were counted for the first time.
         new: u64,
-        /// Duplicates: items that had been counted before.
+        /// Items and readings whose ids were known, including corrections.
         duplicates: u64,
         /// Whether the same sequence was applied before with other content: two coordinators share
         /// an epoch.

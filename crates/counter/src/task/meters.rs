@@ -20,6 +20,7 @@ pub(crate) struct Meters {
     committed_at: Option<Instant>,
     counted: Counter,
     duplicates: Counter,
+    corrections: Counter,
     skipped: Counter,
     forks: Counter,
     /// 1 while nothing is consumed because the disk is full.
@@ -34,6 +35,7 @@ impl Meters {
             committed_at: None,
             counted: metrics::counter!(telemetry::ITEMS_COUNTED),
             duplicates: metrics::counter!(telemetry::ITEMS_DUPLICATE),
+            corrections: metrics::counter!(telemetry::READINGS_CORRECTED),
             skipped: metrics::counter!(telemetry::BATCHES_SKIPPED),
             forks: metrics::counter!(telemetry::FORKS),
             full: GaugeShare::of(telemetry::STORE_FULL),
@@ -66,6 +68,9 @@ impl Meters {
     pub(crate) fn committed(&self, pending: &Pending) {
         self.counted.increment(pending.counted);
         self.duplicates.increment(pending.duplicates);
+        if pending.corrections > 0 {
+            self.corrections.increment(pending.corrections);
+        }
         if pending.redeliveries > 0 {
             self.skipped.increment(pending.redeliveries);
         }

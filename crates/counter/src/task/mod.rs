@@ -282,7 +282,9 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
                     fork,
                 } => {
                     pending.counted += new;
-                    pending.duplicates += duplicates;
+                    let corrections = self.store.take_corrections();
+                    pending.corrections += corrections;
+                    pending.duplicates += duplicates.saturating_sub(corrections);
                     pending.forks += u64::from(fork);
                     self.recorded.push(batch.id());
                     if fork {
@@ -347,6 +349,7 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
             }
             stats.applied += batches as u64;
             stats.duplicates += pending.duplicates;
+            stats.corrections += pending.corrections;
             stats.add_commit(duration);
             stats.redeliveries += pending.redeliveries;
             stats.forks += pending.forks;

@@ -34,6 +34,8 @@ pub(crate) struct Pending {
     pub counted: u64,
     /// Items that had been counted before.
     pub duplicates: u64,
+    /// Changes to known readings. They are not among the duplicates.
+    pub corrections: u64,
     pub redeliveries: u64,
     pub forks: u64,
     /// The generation to record in the store with the commit.

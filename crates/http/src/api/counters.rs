@@ -13,6 +13,7 @@ use crate::app::App;
 use crate::connection::tls::Certificate;
 use crate::response::{Whole, json};
 use headcount_coordinator::{CounterInfo, Moving};
+use headcount_rpc::Status;
 use headcount_runtime::clock::now_ms;
 
 /// The counters that a coordinator knows.
@@ -71,6 +72,8 @@ pub(crate) enum CounterMove {
     "state": "complete",
     "tenants": 1,
     "items": 3,
+    "readings": 2,
+    "corrections": 0,
     "duplicates": 1,
     "commit_us": 850,
     "position": {
@@ -134,7 +137,7 @@ pub(crate) struct CounterAnswer {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     problem: Option<String>,
-    /// The number of tenants that have items.
+    /// The number of tenants that have items or readings.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     tenants: Option<u64>,
@@ -142,7 +145,16 @@ pub(crate) struct CounterAnswer {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     items: Option<u64>,
-    /// The number of items that it had counted before, since it started.
+    /// The number of readings of all tenants, voided or not; absent for release 0.5 and older.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    readings: Option<u64>,
+    /// The number of changes to stored readings since the counter started: a greater revision,
+    /// another meter, an earlier time or a void. Release 0.5 and older count them as duplicates.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    corrections: Option<u64>,
+    /// The number of other items and readings that it had counted before, since it started.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     duplicates: Option<u64>,
@@ -217,6 +229,10 @@ pub(crate) struct CounterAnswer {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     disk_bytes: Option<u64>,
+    /// The free space on its file system, in bytes; absent if unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    disk_free_bytes: Option<u64>,
     /// The memory used by its memtables, filters and indexes, in bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
@@ -307,40 +323,49 @@ impl From<CounterInfo> for CounterAnswer {
         }
         match view.status {
             Err(error) => answer.reason = Some(error.to_string()),
-            Ok(status) => {
-                answer.state = match status.complete {
-                    true => CounterState::Complete,
-                    false => CounterState::Incomplete,
-                };
-                answer.reason = status.lack();
-                answer.incomplete_ms = status.doubt_ms_ago;
-                let (epoch, sequence) = status.last_applied.unzip();
-                answer.last_catch_up = status.last_catch_up;
-                answer.last_catch_up_ms_ago = status.last_catch_up_ms_ago;
-                answer.problem = status.problem.or(status.disconnected);
-                answer.certificate_expires_ms = status.certificate_expires_ms;
-                answer.tenants = Some(status.tenants);
-                answer.items = Some(status.items);
-                answer.duplicates = Some(status.duplicates);
-                answer.commit_us = Some(status.commit_us).filter(|&mean_us| mean_us > 0);
-                answer.position = Some(PositionAnswer {
-                    epochs: status.epochs,
-                    epoch,
-                    sequence,
-                    holes: status.holes,
-                });
-                answer.catch_up = status.catch_up;
-                answer.version = Some(status.version).filter(|version| !version.is_empty());
-                answer.last_seen_ms = Some(now_ms());
-                answer.redeliveries = Some(status.redeliveries);
-                answer.snapshots = Some(status.snapshots);
-                answer.conflicting_readings = Some(status.conflicts).filter(|it| *it > 0);
-                answer.forks = Some(status.forks);
-                answer.disk_bytes = Some(status.disk_bytes);
-                answer.memory_bytes = Some(status.memory_bytes);
-                answer.memory_wanted_bytes = Some(status.memory_wanted_bytes).filter(|it| *it > 0);
-            }
+            Ok(status) => answer.set_status(status),
         }
         answer
+    }
+}
+
+impl CounterAnswer {
+    /// Fills in what a reachable counter reports.
+    fn set_status(&mut self, status: Status) {
+        self.state = if status.complete {
+            CounterState::Complete
+        } else {
+            CounterState::Incomplete
+        };
+        self.reason = status.lack();
+        self.incomplete_ms = status.doubt_ms_ago;
+        let (epoch, sequence) = status.last_applied.unzip();
+        self.last_catch_up = status.last_catch_up;
+        self.last_catch_up_ms_ago = status.last_catch_up_ms_ago;
+        self.problem = status.problem.or(status.disconnected);
+        self.certificate_expires_ms = status.certificate_expires_ms;
+        self.tenants = Some(status.tenants);
+        self.items = Some(status.items);
+        self.readings = status.readings;
+        self.corrections = status.corrections;
+        self.disk_free_bytes = status.disk_free_bytes;
+        self.duplicates = Some(status.duplicates);
+        self.commit_us = Some(status.commit_us).filter(|&mean_us| mean_us > 0);
+        self.position = Some(PositionAnswer {
+            epochs: status.epochs,
+            epoch,
+            sequence,
+            holes: status.holes,
+        });
+        self.catch_up = status.catch_up;
+        self.version = Some(status.version).filter(|version| !version.is_empty());
+        self.last_seen_ms = Some(now_ms());
+        self.redeliveries = Some(status.redeliveries);
+        self.snapshots = Some(status.snapshots);
+        self.conflicting_readings = Some(status.conflicts).filter(|it| *it > 0);
+        self.forks = Some(status.forks);
+        self.disk_bytes = Some(status.disk_bytes);
+        self.memory_bytes = Some(status.memory_bytes);
+        self.memory_wanted_bytes = Some(status.memory_wanted_bytes).filter(|it| *it > 0);
     }
 }

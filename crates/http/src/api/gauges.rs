@@ -4,6 +4,7 @@
 //! for it; the other gauges keep the last known values. A counter that was removed has none.
 
 use headcount_coordinator::CounterInfo;
+use headcount_keys::Keys;
 use headcount_rpc::Status;
 use headcount_runtime::clock::now_ms;
 use headcount_telemetry as telemetry;
@@ -48,6 +49,9 @@ pub(crate) fn report(view: &CounterInfo) {
     set(telemetry::COUNTER_HALTED, flag(status.problem.is_some()));
     set(telemetry::COUNTER_TENANTS, status.tenants as f64);
     set(telemetry::COUNTER_ITEMS, status.items as f64);
+    if let Some(readings) = status.readings {
+        set(telemetry::COUNTER_READINGS, readings as f64);
+    }
     set(telemetry::COUNTER_EPOCHS, status.epochs as f64);
     set(telemetry::COUNTER_HOLES, status.holes as f64);
     set(telemetry::COUNTER_REDELIVERIES, status.redeliveries as f64);
@@ -74,6 +78,19 @@ pub(crate) fn report_process(counters: &[CounterInfo]) {
     set_sum(telemetry::STORE_DISK_BYTES, |status| status.disk_bytes);
     set_sum(telemetry::STORE_MEMORY_BYTES, |status| status.memory_bytes);
     set_sum(telemetry::STORE_RUNS, |status| status.runs);
+    set_sum(telemetry::READINGS, |status| status.readings.unwrap_or(0));
+    if let Some(free) = own.iter().filter_map(|status| status.disk_free_bytes).min() {
+        metrics::gauge!(telemetry::STORE_DISK_FREE_BYTES).set(free as f64);
+    }
+}
+
+/// Renders the next expiry of an API key. The recorder would keep the value after a revocation.
+pub(crate) fn key_expiry(keys: &Keys) -> String {
+    let Some(at_ms) = keys.next_expiry_ms(now_ms()) else {
+        return String::new();
+    };
+    let name = telemetry::KEY_EXPIRY;
+    format!("{}{name} {}\n", telemetry::heading(name), seconds(at_ms))
 }
 
 /// Renders how long each counter has not been complete, and why. The recorder would keep the series
@@ -227,6 +244,7 @@ mod tests {
             "{text}"
         );
         assert!(!text.contains(r#"items{counter="c2"}"#), "{text}");
+        assert!(!text.contains("readings"), "unknown is not 0:\n{text}");
         assert!(
             !text.contains("headcount_store"),
             "its store is on another node:\n{text}"

@@ -1,4 +1,4 @@
-//! `GET /tenants/growing`: the tenants with the most new items of the last minutes.
+//! `GET /tenants/growing`: the tenants with the most new items and readings of the last minutes.
 //!
 //! Invariant: the answer says whether its numbers are estimates.
 
@@ -25,7 +25,7 @@ use headcount_model::Growth;
 pub(crate) struct GrowingAnswer {
     /// Up to 20 tenants, the fastest first.
     tenants: Vec<GrowingTenant>,
-    /// The new items of all tenants.
+    /// The new items and readings of all tenants.
     new: u64,
     /// Duration of the time in which they were counted, until now, in seconds; at most 300.
     seconds: u64,
@@ -38,11 +38,11 @@ pub(crate) struct GrowingAnswer {
 pub(crate) struct GrowingTenant {
     /// The name of the tenant.
     tenant: String,
-    /// Its new items.
+    /// Its new items and readings.
     new: u64,
 }
 
-/// Lists the tenants with the most new items of the last minutes.
+/// Lists the tenants with the most new items and readings of the last minutes.
 ///
 /// The numbers are estimates if there are many items: a tenant that has 1 % of all new items is
 /// found reliably, one that has 0.01 % is not.

@@ -304,7 +304,7 @@ pub(crate) async fn get_metrics(State(app): State<Arc<App>>) -> Response {
     app.coordinator.report();
     let rendered = (app.render_metrics)();
     let text = gauges::without_others(&rendered, &counters);
-    metrics_text(text + &gauges::incomplete(&counters))
+    metrics_text(text + &gauges::incomplete(&counters) + &gauges::key_expiry(&app.keys))
 }
 
 /// Creates the response with rendered metrics.

@@ -45,6 +45,8 @@ struct LiveAnswer {
     is_inexact: Option<String>,
     /// Different ids, over all tenants; none if no counter of a partition answered.
     items: Option<u64>,
+    /// Readings of all tenants; none if no counter of a partition reports them.
+    readings: Option<u64>,
     now: Point,
     counters: Vec<CounterAnswer>,
 }
@@ -85,6 +87,7 @@ async fn look(app: &App, before: Option<&NodeSample>) -> (NodeSample, LiveAnswer
         refuses_posts,
         is_inexact,
         items: reading.items,
+        readings: reading.readings,
         now: reading.since(before.unwrap_or(&reading), now_ms()),
         counters: counters.into_iter().map(CounterAnswer::from).collect(),
     };

@@ -301,6 +301,10 @@ impl Files for OpenDir {
         let is_known = found.f_blocks > 0;
         Ok(is_known.then(|| found.f_bavail.saturating_mul(found.f_frsize)))
     }
+
+    fn monitored_free_bytes(&self) -> Option<u64> {
+        self.free_bytes().ok().flatten()
+    }
 }
 
 impl Nested for OpenDir {

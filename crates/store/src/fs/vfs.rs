@@ -79,6 +79,12 @@ pub(crate) trait Files: Send + Sync + 'static {
     /// Bytes that the files of the directory may grow by; `None` when that is unknown. A quota may
     /// be smaller.
     fn free_bytes(&self) -> io::Result<Option<u64>>;
+
+    /// The free space for monitoring. A simulated disk reports none, so that a status request does
+    /// not consume an injected fault.
+    fn monitored_free_bytes(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// A directory that can have a parent and children.

@@ -1,4 +1,5 @@
 //! A sample of the newest items, from which the fastest growing tenants are estimated.
+//! A new reading counts as an item.
 //!
 //! Invariant: every new item of a window is in its sample with the same probability. Memory depends
 //! neither on the number of items nor on that of tenants.
@@ -77,10 +78,11 @@ impl GrowthSample {
                     }
                     self.present.add(name, count, &mut self.random);
                 }
-                GroupKind::Mark
-                | GroupKind::Sightings
-                | GroupKind::ReadingIds
-                | GroupKind::Readings => {}
+                GroupKind::ReadingIds => {
+                    let tenant = GroupName::from(name.tenant());
+                    self.present.add(&tenant, count, &mut self.random);
+                }
+                GroupKind::Mark | GroupKind::Sightings | GroupKind::Readings => {}
             }
         }
     }

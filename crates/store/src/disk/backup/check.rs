@@ -15,7 +15,7 @@ use crate::disk::run::counts::TenantsIter;
 use crate::disk::run::{Run, kinds};
 use crate::disk::{DiskOptions, DiskReader};
 use crate::fs::vfs::Files;
-use crate::verify::recount;
+use crate::verify::{TenantTally, recount};
 use headcount_model::{ErasedTenants, GroupKind, Partitioning};
 
 /// Whether another copy of the file would help. A flipped bit can look like a later version.
@@ -98,11 +98,13 @@ pub(super) fn check(
 
 /// Counts the tenants with items. The checkpoint has only an estimate.
 fn count_tenants(runs: &[Arc<Run>], erased: &ErasedTenants) -> Result<u64, StoreError> {
-    let precedes_ids = |name: &str| GroupKind::try_of(name) < Some(GroupKind::Ids);
-    let mut groups = TenantsIter::new(Vec::new(), runs, Partitioning::SINGLE, precedes_ids)?;
+    let precedes_ids = |name: &str| GroupKind::try_of(name) < Some(GroupKind::ReadingIds);
+    let pass = || TenantsIter::new(Vec::new(), runs, Partitioning::SINGLE, precedes_ids);
+    let (mut groups, mut second_pass) = (pass()?, pass()?);
+    let mut tally = TenantTally::new(std::iter::from_fn(|| second_pass.next().transpose()));
     let mut tenants = 0;
     while let Some((group, _)) = groups.next()? {
-        tenants += u64::from(!erased.hides(&group));
+        tenants += u64::from(!erased.hides(&group) && tally.is_new(&group)?);
     }
     Ok(tenants)
 }

@@ -132,7 +132,7 @@ pub struct BackupSummary {
     pub taken_at_ms: u64,
     /// The counter that it is of.
     pub counter: String,
-    /// Tenants with items.
+    /// Tenants with items or readings.
     pub tenants: u64,
     /// Items that count.
     pub items: u64,

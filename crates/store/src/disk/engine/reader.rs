@@ -295,6 +295,7 @@ impl StoreReader for DiskReader {
             + memtables as u64;
         StoreStats {
             disk_bytes: runs.iter().map(|run| run.disk_bytes()).sum::<u64>() + others.sum::<u64>(),
+            disk_free_bytes: self.shared.files.monitored_free_bytes(),
             memory_bytes: memory + self.shared.filters.bytes(),
             runs: runs.len() as u64,
             memory_wanted_bytes: self.shared.options.memory_wanted(ids),

@@ -83,6 +83,7 @@ impl DiskStore {
         }
         let misses = outcome.misses.iter();
         self.misses = (misses.map(|(it, miss)| (it.group.clone(), it.hash, *miss))).collect();
+        self.corrections += outcome.corrections;
         self.shared.note_conflicts(&outcome.conflicts);
         Ok(changes)
     }

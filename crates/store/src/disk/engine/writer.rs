@@ -49,6 +49,8 @@ pub struct DiskStore {
     pub(crate) dated: DatedTenants,
     pub(crate) staged_readings: StagedReadings,
     pub(crate) misses: Vec<(GroupName, ItemHash, Miss)>,
+    /// See [`Store::take_corrections`].
+    pub(crate) corrections: u64,
     /// Whether only erasure marks were inserted since the last commit; `None` if nothing was.
     pub(crate) only_erases: Option<bool>,
     /// The erased tenants when the present batch began. A reopening between two of its inserts
@@ -133,6 +135,7 @@ impl DiskStore {
             dated: DatedTenants::default(),
             staged_readings: StagedReadings::default(),
             misses: Vec::new(),
+            corrections: 0,
             only_erases: None,
             erased_before: None,
             staged_position: Position::default(),
@@ -211,6 +214,10 @@ impl DiskStore {
 
 impl Store for DiskStore {
     type Reader = DiskReader;
+
+    fn take_corrections(&mut self) -> u64 {
+        std::mem::take(&mut self.corrections)
+    }
 
     fn take_misses(&mut self) -> Vec<(GroupName, ItemHash, Miss)> {
         std::mem::take(&mut self.misses)
