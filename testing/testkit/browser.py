@@ -50,6 +50,8 @@ OVERVIEW = """
   - strong: ✓ Counts are exact
 - term: Items
 - definition: "120"
+- term: Readings
+- definition: "0"
 - term: Tenants
 - definition: "1"
 - term: Ingest rate
@@ -58,7 +60,7 @@ OVERVIEW = """
 - definition: /\\d+/
 - term: Commit p99
 - definition
-- figure "Items per second"
+- figure "Items and readings per second"
 - figure "Commit latency"
 - heading "Growing fastest" [level=2]
 - table:
@@ -68,7 +70,7 @@ OVERVIEW = """
     - row "asd 120":
       - cell "asd":
         - link "asd"
-- paragraph: /120 new ids in the last \\d+/
+- paragraph: /120 new items and readings in the last \\d+/
 """
 COUNTERS = """
 - heading "Counters" [level=1]
@@ -84,6 +86,8 @@ COUNTERS = """
   - definition: –
   - term: Disk
   - definition: /MiB$/
+  - term: Free disk space
+  - definition: /iB$/
   - term: Memory of the store
   - definition: /MiB$/
   - term: Release
@@ -222,7 +226,7 @@ def run_keys(browser, url, write, read, admin):
     page.goto(f"{url}/#/")
     expect(page.get_by_text("does not have the scope metrics")).to_be_visible()
     page.get_by_role("link", name="Tenants").click()
-    expect(page.get_by_text("No tenant has items yet.")).to_be_visible()
+    expect(page.get_by_text("No tenant has items or readings yet.")).to_be_visible()
     page.goto(f"{url}/#/tenants/asd")
     expect(page.get_by_label("Is an id counted?")).to_be_visible()
     expect(page.get_by_label("Count an id")).to_have_count(0)

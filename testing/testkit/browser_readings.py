@@ -54,15 +54,26 @@ def saved(page: Page) -> list[list[str]]:
     return rows
 
 
-def leads_with_sums_and_finds_both_kinds_of_id(page: Page, url: str) -> None:
+def leads_with_the_selection_and_finds_both_kinds_of_id(page: Page, url: str) -> None:
     page.goto(f"{url}/#/tenants")
     expect(page.locator("tbody td")).to_have_text(["acme", "6,000,027.500000000001 tokens", ""])
     page.get_by_role("link", name="acme").click()
-    expect(page.locator(".big:visible")).to_have_text(["6,000,027.500000000001"])
+    lead = page.locator(".figures .lead:visible")
+    expect(lead).to_contain_text("0 sum of tokens")
+    visit(page, url, "from=2025-04-30T23:00:30.250Z&to=2025-05-03T00:00:00Z&meter=tokens&measure=max")
+    period = "30 Apr 2025, 23:00:30.250 – 3 May 2025, 00:00 UTC"
+    expect(lead).to_have_text(f"6,000,000.000000000001 max of tokens · {period}")
+    expect(page.locator(".big")).to_be_hidden()
+    expect(page.get_by_label("First day")).to_have_value("2025-04-30")
+    expect(page.get_by_label("Last day")).to_have_value("2025-05-02")
+    page.get_by_label("Time zone").fill("Europe/Berlin")
+    page.keyboard.press("Enter")
+    expect(lead).to_contain_text("1 May 2025, 01:00:30.250 – 3 May 2025, 02:00 UTC+02:00 · Europe/Berlin")
+    expect(page.get_by_label("First day")).to_have_value("2025-05-01")
     version = f"6,000,000.000000000001 tokens · 2025-05-01T22:30:00.250Z · revision {REVISION} · model: {ODD}"
     submit(page, LOOK_UP, ODD, f"As a reading, {ODD} is counted: {version}")
     submit(page, "Count an id", "gone", "gone is new")
-    expect(page.locator(".big:visible")).to_have_text(["1", "6,000,027.500000000001"])
+    expect(page.locator(".big:visible")).to_have_text(["1"])
     submit(page, LOOK_UP, "gone", "As an item, gone is counted. As a reading, gone is voided")
     page.route("**/tenant/reading?*", lambda route: route.fulfill(status=503, json=OLDER_COUNTER), times=1)
     submit(page, LOOK_UP, "r1", "The readings could not be searched. A node must be upgraded")
@@ -130,7 +141,7 @@ def run_readings(browser: Browser, url: str) -> None:
     corrected = {**reading(ODD, "2025-05-01T22:30:00.250Z", AMOUNT, ODD), "revision": REVISION}
     post(page, url, [corrected, reading("none", "2025-05-01T22:00:00Z", "5.5", None)])
     assert page.request.delete(f"{url}/items/acme/readings/gone").ok
-    leads_with_sums_and_finds_both_kinds_of_id(page, url)
+    leads_with_the_selection_and_finds_both_kinds_of_id(page, url)
     pages_narrows_and_downloads(page, url)
     fits_a_phone(page)
     goes_on_after_empty_pages_and_failures(page, url)

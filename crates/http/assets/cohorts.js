@@ -3,7 +3,7 @@
 
 import { csvField, filePart, saveCsv } from "./csv.js";
 import { count, h } from "./dom.js";
-import { UNITS, shifted, spanLabel, spanOf } from "./period.js";
+import { UNITS, periodLabel, shifted, spanLabel } from "./period.js";
 
 /** @typedef {import("./period.js").Span & {active: number[]}} Cohort */
 /** @typedef {import("./notices.js").Exactness & {tenant: string, tz: string, cohorts: Cohort[]}} Answer */
@@ -73,7 +73,7 @@ export function reportOf(answer, step) {
     headline: [
       h("span", { class: "total" }, count(total)),
       ` new ${total === 1 ? "id" : "ids"}${exact ? "" : " (not exact)"}`,
-      h("span", { class: "quiet" }, ` · ${spanLabel(spanOf(cohorts))} · ${tz}`),
+      h("span", { class: "quiet" }, ` · ${periodLabel(cohorts, tz)}`),
     ],
     meaning: step
       ? `A row has the ids whose earliest event ever is in its bucket, and how many of them were seen 1, 2, … ${UNITS[step]}s later.`

@@ -4,7 +4,7 @@
 import { csvField, filePart, saveCsv } from "./csv.js";
 import { amount } from "./decimal.js";
 import { count, h, name, trouble } from "./dom.js";
-import { addDays, addressOf, spanLabel, spanOf, todayIn } from "./period.js";
+import { addDays, addressOf, periodLabel, todayIn } from "./period.js";
 import { addsUp, contentOf, legendOf, seriesOf } from "./stacks.js";
 
 export { readings } from "./readings.js";
@@ -93,7 +93,7 @@ const headlineOf = ({ total, meter, measure, of, exact, buckets, tz }) => [
   ...(of ? [` distinct ${total === "1" ? "value" : "values"} of `, name(of), " in "] : [` ${measure} of `]),
   h("bdi", { class: "name" }, meter),
   exact ? "" : " (not exact)",
-  h("span", { class: "quiet" }, ` · ${spanLabel(spanOf(buckets))} · ${tz}`),
+  h("span", { class: "quiet" }, ` · ${periodLabel(buckets, tz)}`),
 ];
 
 /**

@@ -155,8 +155,8 @@ function growing(session) {
           h("td", { class: "number" }, count(added)))));
       table.hidden = shown.length === 0;
       const about = answer.approximate ? "About " : "";
-      const total = `${about}${count(answer.new)} new ids in the last ${duration(answer.seconds * 1000)}`;
-      setText(note, shown.length ? total : "No new ids in the last minutes.");
+      const total = `${about}${count(answer.new)} new items and readings in the last ${duration(answer.seconds * 1000)}`;
+      setText(note, shown.length ? total : "No new items or readings in the last minutes.");
     } catch (failure) {
       setText(note, failure.detail ?? failure.message);
     }
@@ -169,15 +169,17 @@ export function overview(session) {
   const reads = check("Counts are exact", "Counts are not exact");
   const tiles = {
     items: tile("Items", "Different ids, over all tenants"),
+    readings: tile("Readings", "Readings of all tenants, including voided readings"),
     tenants: tile("Tenants"),
-    posted: tile("Ingest rate", "Items that this node has acknowledged, with duplicates"),
-    new: tile("New", "Ids that were counted for the first time, whichever node got them"),
-    duplicates: tile("Duplicates", "Items that had been counted before, whichever node got them"),
+    posted: tile("Ingest rate", "Items and readings that this node has acknowledged, with duplicates"),
+    new: tile("New", "Items and readings that were counted for the first time, whichever node got them"),
+    duplicates: tile("Duplicates", "Items and readings that had been counted before, whichever node got them"),
+    corrections: tile("Corrections", "Changes to stored readings, including voids"),
     append: tile("Commit p99", "p99 latency until a batch is durable"),
   };
   const wrong = h("section", { "aria-label": "Problems", hidden: true });
   const moving = h("p", { class: "hint", hidden: true });
-  const rates = chart("Items per second", [["Ingest rate", "posted"], ["New", "new"]], rate);
+  const rates = chart("Items and readings per second", [["Ingest rate", "posted"], ["New", "new"]], rate);
   const times = chart("Commit latency", [["p99", "append_p99_ms"], ["p50", "append_p50_ms"]], duration);
   const fastest = growing(session);
   const first = h("p", { class: "hint", hidden: true }, "Nothing is counted yet. Post the first item: ",
@@ -206,10 +208,12 @@ export function overview(session) {
     writes.update(live.refuses_posts);
     reads.update(live.is_inexact);
     setText(tiles.items.value, count(live.items));
+    setText(tiles.readings.value, count(live.readings));
     setText(tiles.tenants.value, count(tenants));
     setText(tiles.posted.value, rate(live.now.posted));
     setText(tiles.new.value, rate(live.now.new));
     setText(tiles.duplicates.value, rate(live.now.duplicates));
+    setText(tiles.corrections.value, rate(live.now.corrections));
     setText(tiles.append.value, duration(live.now.append_p99_ms));
     first.hidden = live.items !== 0 || tenants > 0;
     const counters = byName(live.counters);

@@ -73,6 +73,17 @@ export function localTime(timeZone, ms) {
 /** @type {(timeZone: string) => string} */
 export const todayIn = (timeZone) => localTime(timeZone, Date.now()).slice(0, 10);
 
+/** @type {(bound: string, tz: string, shiftMs: number) => string} The day of a date or an instant; empty for other text. */
+function dayOf(bound, tz, shiftMs) {
+  // An address turns the + of an offset into a space.
+  const [, date, clock = "00:00", offset] = /^(\d{4}-\d\d-\d\d)(?:[T ]([\d:.]+)(Z|[ +-][\d:]+)?)?$/i.exec(bound) ?? [];
+  const ms = date ? Date.parse(`${date}T${clock}${offset?.replace(" ", "+") ?? "Z"}`) : NaN;
+  return Number.isNaN(ms) ? "" : localTime(offset ? tz : "UTC", ms + shiftMs).slice(0, 10);
+}
+
+/** @type {(period: Span & {tz: string}) => string[]} The first and the last day that a period touches. */
+export const daysOf = ({ from, to, tz }) => [dayOf(from, tz, 0), dayOf(to, tz, -1)];
+
 /**
  * What an address chooses. `range` is empty if it has dates, `step` if that follows from their distance.
  * @param {URLSearchParams} address
@@ -126,8 +137,10 @@ function partsOf(time) {
   const month = MONTHS[Number(time.slice(5, 7)) - 1];
   const day = `${Number(time.slice(8, 10))} ${month}`;
   const year = time.slice(0, 4);
-  const offset = `UTC${time.slice(19).replace("Z", "")}`;
-  return { year, month, day, date: `${day} ${year}`, clock: time.slice(11, 16), offset };
+  const offset = `UTC${/[+-][\d:]+$/.exec(time.slice(19))?.[0] ?? ""}`;
+  // Seconds are shown unless they are zero.
+  const clock = time.slice(11).replace(/[Z+-].*/, "").replace(/:00(\.0+)?$/, "");
+  return { year, month, day, date: `${day} ${year}`, clock, offset };
 }
 
 /**
@@ -144,6 +157,12 @@ export function spanLabel(span) {
   return `${from.date}, ${from.clock}${first} – ${to.date === from.date ? "" : `${to.date}, `}${to.clock} ${to.offset}`;
 }
 
+/** @type {(buckets: Span[], tz: string) => string} The span of all buckets and its zone, which is named once. */
+export function periodLabel(buckets, tz) {
+  const label = spanLabel(spanOf(buckets));
+  return label.endsWith(` ${tz}`) ? label : `${label} · ${tz}`;
+}
+
 /**
  * The labels of an axis at these times. A second line has the day or the year, where that changes.
  * @param {string[]} times
@@ -151,7 +170,7 @@ export function spanLabel(span) {
  */
 export function axisLabels(times, step) {
   const lines = times.map(partsOf).map(({ year, month, day, clock }) => {
-    if (step === "15m" || step === "hour") return [clock, day];
+    if (step === "15m" || step === "hour") return [clock.slice(0, 5), day];
     if (step === "year" && day === "1 Jan") return [year, ""];
     return [step === "month" && day === `1 ${month}` ? month : day, year];
   });

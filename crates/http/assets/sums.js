@@ -1,4 +1,4 @@
-// What tenants have besides ids: the sums of their first meters over all time, for the head of a page and for a list.
+// What tenants have besides ids: the sums of their first meters over all time, for the list of tenants.
 // Invariant: a tenant takes at most 1 + METERS_MAX requests, one at a time, and a sum that is not exact says so.
 
 import { amount } from "./decimal.js";
@@ -55,20 +55,8 @@ export function followSums(tenants, show, ended) {
   return () => running.abort();
 }
 
-/** @type {(tenant: string, sum: Sum) => (Node | string)[]} */
-const labelOf = (tenant, { meter, exact }) => [
-  h("a", { href: `#/tenants/${encodeURIComponent(tenant)}?${new URLSearchParams({ meter })}` }, name(meter)),
-  exact ? "" : " (not exact)",
-];
-
 /** @type {(more: number) => HTMLElement | null} */
 const restOf = (more) => (more ? h("span", { class: "quiet" }, `and ${count(more)} more ${more === 1 ? "meter" : "meters"}`) : null);
-
-/** @type {(tenant: string, sums: Sums) => (HTMLElement | null)[]} For the head of a tenant's page. */
-export const figuresOf = (tenant, { sums, more }) => [
-  ...sums.map((sum) => h("div", {}, h("p", { class: "big" }, amount(sum.total)), h("p", { class: "quiet" }, labelOf(tenant, sum), ", all time"))),
-  restOf(more),
-];
 
 /** @type {(sums: Sums) => (HTMLElement | string | null)[]} For a row of the list. */
 export const phrasesOf = ({ sums, more }) => [

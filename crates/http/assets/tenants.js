@@ -4,7 +4,7 @@ import { csvField } from "./csv.js";
 import { count, h, may, name, rate, refill, repeat, replace, request, setText, trouble } from "./dom.js";
 import { download } from "./download.js";
 import { lookUp } from "./look-up.js";
-import { figuresOf, followSums, phrasesOf } from "./sums.js";
+import { followSums, phrasesOf } from "./sums.js";
 
 /** Tenants on a page of the list. */
 const PAGE = 50;
@@ -116,7 +116,7 @@ export function tenants(parameters) {
       }
       for (const { tenant, count } of answer.tenants) shown.get(tenant).set(count);
       table.hidden = names.length === 0;
-      const empty = prefix ? "No tenant begins like this." : "No tenant has items yet.";
+      const empty = prefix ? "No tenant begins like this." : "No tenant has items or readings yet.";
       const inexact = "These counts may lack items. See the overview.";
       const text = names.length === 0 ? empty : answer.exact ? "" : inexact;
       refill(note, text ? h("p", { class: "quiet" }, text) : null);
@@ -176,17 +176,19 @@ function takeBack(tenant, changed) {
 /** The usage of a tenant. Its code is loaded when a page first shows it. */
 function usage(tenant, parameters, session) {
   const element = h("div", {}, h("p", { class: "quiet" }, "Loading…"));
+  const lead = h("div", { class: "selected" });
   let [part, isClosed] = [null, false];
   import("./usage.js").then((loaded) => {
     if (isClosed) return;
     part = loaded.usage(tenant, parameters, session);
     element.replaceChildren(part.element);
+    lead.append(part.lead);
   }, () => refill(element, trouble("The usage could not be loaded", "Reload the page.")));
   const close = () => {
     isClosed = true;
     part?.close();
   };
-  return { element, reload: () => part?.reload(), close };
+  return { element, lead, reload: () => part?.reload(), close };
 }
 
 export function tenant(tenant, parameters, session) {
@@ -194,26 +196,9 @@ export function tenant(tenant, parameters, session) {
   const named = `tenant=${encodeURIComponent(tenant)}`;
   const value = h("p", { class: "big" }, "–");
   const detail = h("p", { class: "quiet" }, "Loading…");
-  const [ids, sums, unsummed] = [h("div", {}, value, detail), h("div", { class: "sums" }), h("div", { role: "status" })];
-  let [counted, stopSums] = [null, null];
-  let isSummed = !may(session, "read");
-  // A count of 0 is shown only once it is known that the tenant has nothing else.
-  const lead = () => {
-    ids.hidden = counted?.count === 0 && counted.exact && sums.firstChild != null;
-    if (counted && (counted.count > 0 || isSummed)) setText(value, count(counted.count));
-  };
-  const sumUp = () => {
-    stopSums?.();
-    if (!may(session, "read") || hasLeft) return;
-    stopSums = followSums([tenant], (_, found) => refill(sums, figuresOf(tenant, found)), (failure) => {
-      refill(unsummed, failure ? h("p", { class: "quiet" }, whyUnsummed(failure)) : null);
-      isSummed = true;
-      lead();
-    });
-  };
-  let hasLeft = false;
+  const ids = h("div", { class: "ids" }, value, detail);
   let before = null;
-  let speed = "different ids";
+  let speed = "different ids, all time";
   let [asked, shown] = [0, 0];
   const refresh = async () => {
     try {
@@ -223,22 +208,21 @@ export function tenant(tenant, parameters, session) {
       if (turn < shown) return;
       shown = turn;
       if (open.hidden && !answer.erased) used?.reload();
-      if (open.hidden !== (answer.erased === true)) sumUp();
       open.hidden = answer.erased === true;
+      if (used) used.lead.hidden = open.hidden;
       refill(erased, open.hidden ? trouble("This tenant is erased", "Its items are refused.") : null);
       back?.show?.(open.hidden);
       const at = performance.now();
       const passed = before ? at - before.at : Infinity;
       if (passed >= REFRESH_MS / 2) {
-        if (before) speed = `different ids, ${rate((Math.max(answer.count - before.count, 0) / passed) * 1000)} new`;
+        if (before) speed = `different ids, all time, ${rate((Math.max(answer.count - before.count, 0) / passed) * 1000)} new`;
         before = { count: answer.count, at };
       }
-      counted = answer;
-      lead();
+      setText(value, count(answer.count));
+      ids.classList.toggle("none", answer.count === 0 && exact);
       setText(detail, answer.exact ? speed : `${speed}. The count may lack items: see the overview.`);
     } catch (failure) {
-      counted = null;
-      lead();
+      ids.classList.remove("none");
       setText(detail, [failure.message, failure.detail].filter(Boolean).join(". "));
     }
   };
@@ -264,13 +248,10 @@ export function tenant(tenant, parameters, session) {
   const element = h("div", {},
     h("p", {}, h("a", { href: "#/tenants" }, "Tenants")),
     h("h1", {}, name(tenant)),
-    h("div", { class: "figures" }, ids, sums), unsummed, erased, open, back?.element);
-  sumUp();
+    h("div", { class: "figures" }, used?.lead, ids), erased, open, back?.element);
   const stop = repeat(refresh, REFRESH_MS);
   const close = () => {
     stop();
-    hasLeft = true;
-    stopSums?.();
     used?.close();
   };
   return { element, close };

@@ -4,7 +4,7 @@
 import { changeOf } from "./change.js";
 import { amount, paddingFor, textOf, unitsOf } from "./decimal.js";
 import { count, h, name } from "./dom.js";
-import { addressOf, spanLabel, spanOf } from "./period.js";
+import { addressOf, periodLabel } from "./period.js";
 import { addsUp, contentOf, seriesOf } from "./stacks.js";
 
 /** @typedef {import("./totals.js").Row} Row */
@@ -63,7 +63,7 @@ export function headlineOf({ rows, buckets, exact, isWhole }, choice) {
     exact ? "" : " (not exact)",
     change === "–" ? null : " · ",
     change === "–" ? null : h("span", { class: "change" }, change),
-    h("span", { class: "quiet" }, ` · ${tenants}${spanLabel(spanOf(buckets))} · ${tz}`),
+    h("span", { class: "quiet" }, ` · ${tenants}${periodLabel(buckets, tz)}`),
   ];
 }
 

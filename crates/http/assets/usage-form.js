@@ -2,7 +2,7 @@
 // Lists apply at once. Dates and texts wait for the button: they pass through other values while they are typed.
 
 import { h, refill } from "./dom.js";
-import { RANGES, UNITS, addDays } from "./period.js";
+import { RANGES, UNITS, addDays, daysOf } from "./period.js";
 
 /** @typedef {import("./period.js").Choice} Choice */
 /** @typedef {{meter: string, dimensions: string[]}} Meter */
@@ -48,7 +48,7 @@ function commonFields(more) {
   const measure = select([["distinct", "Distinct ids"], ["new", "New ids"], ...more]);
   const [ofIds, ofMeters] = [[...measure.options], [...select(METER_MEASURES).options]];
   const of = select([]);
-  let shown = { from: "", to: "", meter: "", of: "" };
+  let shown = { from: "", to: "", tz: "", meter: "", of: "" };
   /** @type {Meter[]} */
   let meters = [];
   const dimensionsOf = (/** @type {string} */ meter) => meters.find((known) => known.meter === meter)?.dimensions ?? [];
@@ -67,9 +67,10 @@ function commonFields(more) {
     reveal(of, Boolean(shown.of));
   };
   const get = (/** @type {string} */ meter) => {
-    // An address may have instants, which these fields can't show. They stay until a day is chosen.
-    const from = first.value === addDays(shown.from, 0) ? shown.from : first.value;
-    const to = last.value === addDays(shown.to, -1) ? shown.to : addDays(last.value, 1);
+    // An address may have instants, whose days these fields show. They stay until another day is chosen.
+    const [firstDay, lastDay] = daysOf(shown);
+    const from = first.value === firstDay ? shown.from : first.value;
+    const to = last.value === lastDay ? shown.to : addDays(last.value, 1);
     // Ids and meters have their own measures.
     if (!meter !== !shown.meter) measure.replaceChildren((meter ? ofMeters : ofIds)[0]);
     return { range: range.value, from, to, step: "", tz: zone.value.trim(), meter, measure: measure.value, of: counted(meter), by: "", window: "" };
@@ -79,7 +80,7 @@ function commonFields(more) {
     offer(meters);
     measure.replaceChildren(...(choice.meter ? ofMeters : ofIds));
     [range.value, zone.value, measure.value] = [choice.range, choice.tz, choice.measure];
-    [first.value, last.value] = [addDays(choice.from, 0), addDays(choice.to, -1)];
+    [first.value, last.value] = daysOf(choice);
   };
   return { days: { Range: range, "First day": first, "Last day": last }, zone, measure, of, get, set, offer };
 }

@@ -4,7 +4,7 @@ import { bars, idCounts } from "./bars.js";
 import { csvField, filePart, saveCsv } from "./csv.js";
 import { Failure, count, h, mayPass, read, refill, refreshing, setText, trouble } from "./dom.js";
 import { howToSend, warning } from "./notices.js";
-import { UNITS, addDays, addressOf, choiceOf, queryOf, spanLabel, spanOf, todayIn } from "./period.js";
+import { UNITS, addDays, addressOf, choiceOf, periodLabel, queryOf, spanOf, todayIn } from "./period.js";
 import { usageForm } from "./usage-form.js";
 
 /** @typedef {import("./bars.js").Bucket} Bucket */
@@ -88,7 +88,7 @@ async function ofIds(reading, query) {
     headline: [
       h("span", { class: "total" }, count(total)),
       ` ${measure} ${total === 1 ? "id" : "ids"}${exact ? "" : " (not exact)"}`,
-      h("span", { class: "quiet" }, ` · ${spanLabel(spanOf(buckets))} · ${tz}`),
+      h("span", { class: "quiet" }, ` · ${periodLabel(buckets, tz)}`),
     ],
     meaning: meaningOf(answer, query.get("step") ?? ""),
     // A window may have ids from before the range.
@@ -136,13 +136,18 @@ function results(address) {
   const [total, meaning] = [h("p", { role: "status" }), h("p", { class: "quiet" })];
   const [legend, empty, problem] = [h("div"), h("div", { role: "status" }), h("div", { role: "alert" })];
   const save = h("button", { class: "plain", onclick: () => shown?.save() }, "Download CSV");
-  const result = h("div", { class: "box summary", hidden: true }, h("div", { class: "row" }, total, save), meaning, empty, legend, chart.element);
+  const [lead, head] = [h("div", { class: "lead", hidden: true }), h("div", { class: "row" }, meaning, save)];
+  const result = h("div", { class: "box summary", hidden: true }, head, empty, legend, chart.element);
   /** @type {(report: Report, step: string) => Promise<void>} */
   const show = async (report, step) => {
     shown = report;
     save.disabled = result.hidden = false;
     refill(problem, warning(report), report.notice ?? null);
     const hadFocus = total.contains(document.activeElement);
+    // Plain items have no time, so an empty period of ids leaves the lead to the tenant's count.
+    lead.hidden = report.isEmpty && !report.source;
+    const place = lead.hidden ? head : lead;
+    if (total.parentElement !== place) place.prepend(total);
     refill(total, report.headline);
     if (hadFocus) total.querySelector("button")?.focus({ preventScroll: true });
     setText(meaning, report.meaning);
@@ -163,6 +168,7 @@ function results(address) {
   const fail = (failure, reading) => {
     if (!mayPass(failure)) shown = undefined;
     result.hidden = !shown;
+    lead.hidden ||= !shown;
     below.hidden = !shown?.source;
     if (!shown) list?.stop();
     const box = trouble(shown ? `${failure.message}. The numbers below are old.` : failure.message, failure.detail);
@@ -176,7 +182,7 @@ function results(address) {
     empty.replaceChildren();
     list?.stop();
   };
-  return { elements: [problem, result, below], show, fail, expire, close: () => [list?.stop(), chart.close()] };
+  return { lead, elements: [problem, result, below], show, fail, expire, close: () => [list?.stop(), chart.close()] };
 }
 
 /**
@@ -258,5 +264,5 @@ export function usage(tenant, address, session) {
     if (!running.signal.aborted) restart();
   };
   const title = h("div", { class: "row" }, h("h2", {}, "Usage"), loading);
-  return { element: h("section", { class: "usage" }, title, form.element, view.elements), reload, close: () => [running.abort(), view.close()] };
+  return { element: h("section", { class: "usage" }, title, form.element, view.elements), lead: view.lead, reload, close: () => [running.abort(), view.close()] };
 }
