@@ -151,8 +151,8 @@ async fn a_purge_names_the_space_that_it_lacks_while_posts_continue() {
 
     let mut words = refusal.split(' ').skip_while(|word| *word != "about");
     let lacking: u64 = words.nth(1).expect("a word").parse().expect("a number");
-    // The post since then becomes a small run, and the next journal segment takes 1 MiB.
-    disk.free_bytes(lacking + (64 << 10) + (1 << 20));
+    // The post since then becomes a small run.
+    disk.free_bytes(lacking + (64 << 10));
     purge(&node, 0, "Purged");
     assert_eq!(texts_in(node.data_dir(), &TEXTS), KEPT);
 }

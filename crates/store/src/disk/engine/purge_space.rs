@@ -124,8 +124,10 @@ impl Shared {
         work: impl FnOnce() -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         let needed = bytes.saturating_add(self.options.reserve_bytes());
+        // The next attempt first writes a run and a journal segment of the usual size.
+        let retry_bytes = self.options.journal_ahead_bytes + FLUSH_BYTES;
         match self.files.free_space()? {
-            Some(free) if free < needed => Err(self.lacks(needed - free)),
+            Some(free) if free < needed => Err(self.lacks(needed - free + retry_bytes)),
             // The reported free space suffices, so a quota or another writer is the limit.
             _ => work().map_err(|error| {
                 if error.is_full() {
