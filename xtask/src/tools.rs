@@ -270,9 +270,10 @@ fn of_the_system() -> Vec<Tool> {
         },
         apt(
             "http-clients",
-            "python3 python3-requests nodejs curl wget nginx-light openssl git bsdutils",
+            "python3 python3-requests nodejs curl wget nginx-light openssl git bsdutils jq",
             "python3 -c 'import requests' && node --version && curl --version && wget --version && \
-             test -x /usr/sbin/nginx && openssl version && git --version && script --version",
+             test -x /usr/sbin/nginx && openssl version && git --version && script --version && \
+             jq --version",
         ),
         apt(
             "promtool",
