@@ -267,7 +267,10 @@ async fn a_digest_follows_from_the_list_and_adjacent_periods_add_up() {
         let node = Node::start(&["--partitions", &partitions.to_string()]);
         // Enough for a summary of each day in each partition.
         let readings = (0..600 * partitions).map(|id: u64| {
-            let (model, user) = (["l", "s", ""][id as usize % 3], (id % 11 > 0).then_some(id));
+            let (model, user) = (
+                ["l", "s", ""][id as usize % 3],
+                (!id.is_multiple_of(11)).then_some(id),
+            );
             let mut reading = used("m", id, 1 + id % 2, model, user);
             reading["values"] = json!({"bytes": id, "cost": format!("-{id}.250")});
             reading

@@ -212,7 +212,10 @@ mod tests {
 
         #[test]
         fn a_set_keeps_as_many_groups_as_fit_and_counts_each_value_once(
-            seen in prop::collection::vec((any::<u8>(), 0..2_usize, prop::option::of(0..4_usize)), 0..1_500),
+            seen in prop::collection::vec(
+                (any::<u8>(), 0..2_usize, prop::option::of(0..4_usize)),
+                0..1_500,
+            ),
             members_max in 0..1_000_usize,
         ) {
             let mut set = ValueSet::default();

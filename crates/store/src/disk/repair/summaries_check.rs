@@ -14,11 +14,14 @@ use crate::disk::run::Run;
 use crate::disk::run::chunk_reader::ChunkReader;
 use headcount_model::{Decimal, Digest, EntryHasher, TenantName, texts_in};
 
+/// A count, a sum and a maximum.
+type Totals = (i64, Decimal, Option<Decimal>);
+
 /// What a summary says, or should say.
 #[derive(Default, PartialEq)]
 struct Contents {
-    /// By group, the count, the sum and the maximum of each meter.
-    groups: BTreeMap<(String, String), Vec<(i64, Decimal, Option<Decimal>)>>,
+    /// By group, the totals of each meter.
+    groups: BTreeMap<(String, String), Vec<Totals>>,
     digests: BTreeMap<String, Digest>,
 }
 

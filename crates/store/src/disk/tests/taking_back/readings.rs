@@ -123,7 +123,7 @@ struct Known {
     erased: BTreeSet<usize>,
 }
 
-/// By tenant and group, the value of each bucket and the total. A tenant's own buckets have no group.
+/// By tenant and group, the value of each bucket and the total. A tenant's own row has no group.
 type Table = BTreeMap<(TenantName, Option<Vec<String>>), Vec<Option<Decimal>>>;
 
 impl Known {
@@ -215,7 +215,11 @@ impl Known {
 
     fn digest(&self, key @ (_, id): (usize, u32), reading: &Reading, value: i64) -> Digest {
         let has_id = self.ids[&key].iter().flatten().any(|posted| posted.has_id);
-        let id = has_id.then(|| id.to_string()).unwrap_or_default();
+        let id = if has_id {
+            id.to_string()
+        } else {
+            String::new()
+        };
         let dimensions = reading
             .dimensions
             .iter()
@@ -636,7 +640,7 @@ fn many(at: usize, ids: Range<u32>, revision: u64) -> Vec<Post> {
             _ => "x".repeat(1 + id as usize % 2),
         };
         made.dimensions
-            .extend((id % 7 > 0).then(|| ("e".to_owned(), (id % 3).to_string())));
+            .extend((!id.is_multiple_of(7)).then(|| ("e".to_owned(), (id % 3).to_string())));
         made.has_id = !id.is_multiple_of(5);
         Some(made)
     };
@@ -841,7 +845,7 @@ fn with_replaced_secrets(files: &SimFiles) -> (DiskStore, Known) {
 
 #[test]
 fn a_retry_that_brings_only_an_id_does_not_bring_a_purged_text_back() {
-    let mut files = SimFiles::new();
+    let files = SimFiles::new();
     let (mut store, mut known) = with_replaced_secrets(&files);
     store
         .purge_readings()
@@ -849,7 +853,7 @@ fn a_retry_that_brings_only_an_id_does_not_bring_a_purged_text_back() {
         .expect("purged");
     known.commit(&mut store, &[secret(true)]);
     assert!(!has_secret(&files));
-    known.check_one(&store.restart(&mut files), 0);
+    known.check_one(&store.restart(&files), 0);
 }
 
 #[test]
