@@ -4,8 +4,8 @@
 //! `plan.toml` has the works, the goals and the tables; `measure` does a work. `plan`, `results`,
 //! `report`, `tables` and `plot` are pure.
 //!
-//! Invariant: no started process outlives the command, and the manual has the figures of one whole
-//! run.
+//! Invariant: no started process outlives the command, and the figures that the manual compares
+//! are of one run.
 
 mod machine;
 mod measure;
@@ -57,6 +57,9 @@ pub struct Options {
     /// Measure only these rows of the goals
     #[arg(long, value_name = "ROW,…", value_delimiter = ',')]
     rows: Vec<u8>,
+    /// Replace the published figures of these rows
+    #[arg(long, requires = "rows", conflicts_with = "output")]
+    publish: bool,
     /// Number of rounds, instead of that of each work
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: Option<u32>,
@@ -135,30 +138,28 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
     if !failures.is_empty() {
         return Err(failures.join("\n"));
     }
-    match options.rows.is_empty() {
-        true => show(
-            workspace,
-            &plan,
-            &results,
-            scale >= Scale::Full && options.output.is_none(),
-        ),
-        false => Ok(()),
-    }
+    show(workspace, &plan, options, results)
 }
 
-/// Publishes the results of a whole run, or else prints its main tables.
+/// Publishes the results of a whole run or of some rows, or else prints the main tables.
 fn show(
     workspace: &Workspace,
     plan: &Plan,
-    results: &Results,
-    is_published: bool,
+    options: &Options,
+    mut results: Results,
 ) -> Result<(), String> {
-    if is_published {
-        results.write(&workspace.root.join(REPORT).join(RESULTS))?;
-        return publish(workspace, plan, results);
+    let path = workspace.root.join(REPORT).join(RESULTS);
+    if options.publish {
+        results = Results::read(&path)?.updated(results);
+    } else if !options.rows.is_empty() {
+        return Ok(());
+    }
+    if options.publish || (options.full || options.billion) && options.output.is_none() {
+        results.write(&path)?;
+        return publish(workspace, plan, &results);
     }
     PRINTED.iter().try_for_each(|name| {
-        println!("\n{}", tables::markdown(plan.table(name)?, results));
+        println!("\n{}", tables::markdown(plan.table(name)?, &results));
         Ok(())
     })
 }

@@ -23,6 +23,9 @@ pub fn markdown(plan: &Plan, results: &Results) -> String {
     for (name, value) in &results.machine {
         text += &format!("| {name} | {value} |\n");
     }
+    for (work, origin) in &results.updates {
+        text += &format!("\nThe work `{work}` is from a separate run: {origin}.\n");
+    }
     text += "\n## Goals\n\nEach number is the median of the rounds, with the lowest and the \
          highest value.\n\
          Ratios are computed within a round.\n\

@@ -27,6 +27,9 @@ pub struct Results {
     pub started: String,
     /// Duration in seconds, without building.
     pub seconds: u64,
+    /// For each work that was measured again later: by which command, when, and from which commit.
+    #[serde(default)]
+    pub updates: BTreeMap<String, String>,
     /// All measurements.
     pub runs: Vec<Measured>,
 }
@@ -68,6 +71,25 @@ impl Summary {
 }
 
 impl Results {
+    /// Replaces the measurements that a `later` run has repeated.
+    pub fn updated(mut self, later: Self) -> Self {
+        let Self {
+            command,
+            started,
+            commit,
+            runs,
+            ..
+        } = later;
+        self.runs
+            .retain(|old| runs.iter().all(|new| new.key != old.key));
+        for work in runs.iter().filter_map(|new| new.key.split('/').next()) {
+            let origin = format!("`{command}` on {started} (UTC) from commit `{commit}`");
+            self.updates.insert(work.to_owned(), origin);
+        }
+        self.runs.extend(runs);
+        self
+    }
+
     /// Reads a file that [`Self::write`] wrote.
     ///
     /// # Errors
