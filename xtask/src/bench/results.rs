@@ -45,6 +45,12 @@ pub struct Measured {
     pub result: Value,
 }
 
+impl Measured {
+    fn work(&self) -> &str {
+        self.key.split('/').next().unwrap_or_default()
+    }
+}
+
 /// One number for each round that has it.
 pub type Series = BTreeMap<u32, f64>;
 
@@ -71,20 +77,24 @@ impl Summary {
 }
 
 impl Results {
-    /// Replaces the measurements that a `later` run has repeated.
+    /// Replaces the works that a `later` run has repeated with all their contenders.
     pub fn updated(mut self, later: Self) -> Self {
         let Self {
             command,
             started,
             commit,
-            runs,
+            mut runs,
             ..
         } = later;
-        self.runs
-            .retain(|old| runs.iter().all(|new| new.key != old.key));
-        for work in runs.iter().filter_map(|new| new.key.split('/').next()) {
+        let is_repeated = |old: &Measured| runs.iter().any(|new| new.key == old.key);
+        let kept = self.runs.iter().filter(|old| !is_repeated(old));
+        let kept = Vec::from_iter(kept.map(|old| old.work().to_owned()));
+        let is_kept = |run: &Measured| kept.iter().any(|work| work == run.work());
+        self.runs.retain(is_kept);
+        runs.retain(|new| !is_kept(new));
+        for new in &runs {
             let origin = format!("`{command}` on {started} (UTC) from commit `{commit}`");
-            self.updates.insert(work.to_owned(), origin);
+            self.updates.insert(new.work().to_owned(), origin);
         }
         self.runs.extend(runs);
         self
@@ -175,6 +185,24 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn only_works_that_were_repeated_whole_are_replaced() {
+        let [old, new] =
+            [(1, &["a/us", "a/peer", "b/us"][..]), (2, &["a/us", "b/us"])].map(|(value, keys)| {
+                let mut results = Results::default();
+                keys.iter()
+                    .for_each(|key| results.add(key, 1, value.into()));
+                results
+            });
+        let updated = old.updated(new);
+        let runs = updated
+            .runs
+            .iter()
+            .map(|run| format!("{} {}", run.key, run.result));
+        assert_eq!(Vec::from_iter(runs), ["a/us 1", "a/peer 1", "b/us 2"]);
+        assert!(updated.updates.keys().eq(["b"]));
+    }
 
     fn series(values: &[f64]) -> Series {
         (1..).zip(values.iter().copied()).collect()
