@@ -75,7 +75,7 @@ async fn damage_in_any_block_is_refused_by_name_and_fetched_again() {
         back_up(dir, &node);
         assert!(fs::read(&run).expect("read") == intact, "at byte {offset}");
     }
-    assert!(back_up(dir, &node).contains("400 items of 1 tenants"));
+    assert!(back_up(dir, &node).contains("400 items and 1200 readings of 2 tenants"));
     shell(dir, &format!("rm {name}"));
     tells(dir, "restore --from backup --data-dir new", 1, "salvage");
 }
@@ -100,7 +100,12 @@ async fn the_small_files_of_a_partition_are_repaired_too() {
             "restore --from salvaged-{prefix} --data-dir c1-{prefix} --name c1 --counters c1 \
              --replicas 1"
         );
-        tells(dir, &to_cluster, 0, "400 items in 2 partitions, and 1200");
+        tells(
+            dir,
+            &to_cluster,
+            0,
+            "400 items and 1200 readings in 2 partitions",
+        );
         back_up(dir, &node);
         tells(dir, &restore, 0, "1200 readings");
     }
