@@ -97,7 +97,7 @@ pub struct Metered {
     pub page: MeterPage,
     /// A tenant's meters, with the names of their dimensions.
     pub names: BTreeMap<String, BTreeSet<String>>,
-    /// Whether it has more names than [`METER_NAMES_MAX`].
+    /// Whether it has more names than [`METER_NAMES_MAX`](crate::METER_NAMES_MAX).
     pub has_more_names: bool,
     /// The versions of an id.
     pub versions: Versions,
