@@ -16,7 +16,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
@@ -259,9 +259,9 @@ fn merge_readings(shared: &Shared, due: ReadingsPurge) -> Result<(), StoreError>
         );
         shared.state().purge.keys_left = keys.sum::<u64>() + 2 * readings;
         // Waiting for another store would make a simulation depend on its timing.
-        let turn =
-            (shared.background == Background::Threads).then(|| MERGING.try_lock_for(TURN_WAIT_MAX));
+        let turn = (shared.background == Background::Threads).then(|| MERGING.try_lock());
         if matches!(turn, Some(None)) {
+            shared.wait_until(&mut shared.state(), Instant::now() + TURN_WAIT_MAX);
             return Ok(());
         }
         let bytes = runs.iter().map(|run| run.disk_bytes()).sum();
