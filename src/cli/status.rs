@@ -185,8 +185,8 @@ impl ClusterStatus {
             let _ = writeln!(text, "partition {partition}: {why}");
         }
         let head = [
-            "COUNTER", "STATE", "ITEMS", "READINGS", "LAG", "QUEUE", "DISK", "FREE", "MEMORY",
-            "RELEASE",
+            "COUNTER", "STATE", "ITEMS", "LAG", "QUEUE", "DISK", "MEMORY", "RELEASE", "READINGS",
+            "FREE",
         ];
         let rows = self.counters.iter().zip(&self.figures).map(row);
         text += "\n";
@@ -427,17 +427,18 @@ fn row((counter, figures): (&CounterStatus, &CounterFigures)) -> [String; 10] {
         counter.name.clone(),
         state(counter).to_owned(),
         known(counter.items, |items| HumanCount(items).to_string()),
-        known(figures.readings, |count| HumanCount(count).to_string()),
         known(counter.lag_ms, |ms| format!("{:.1} s", ms as f64 / 1e3)),
         known(counter.queue_messages, |messages| {
             HumanCount(messages).to_string()
         }),
         known(counter.disk_bytes, |bytes| HumanBytes(bytes).to_string()),
+        known(counter.memory_bytes, |bytes| HumanBytes(bytes).to_string()),
+        counter.version.clone().unwrap_or_else(|| "-".to_owned()),
+        // New columns go last, because scripts read columns by position.
+        known(figures.readings, |count| HumanCount(count).to_string()),
         known(figures.disk_free_bytes, |bytes| {
             HumanBytes(bytes).to_string()
         }),
-        known(counter.memory_bytes, |bytes| HumanBytes(bytes).to_string()),
-        counter.version.clone().unwrap_or_else(|| "-".to_owned()),
     ]
 }
 
@@ -528,8 +529,8 @@ mod tests {
         for line in [
             "accepts posts: yes",
             "answers exactly: NO. No counter is complete.",
-            "COUNTER    STATE           ITEMS  READINGS  LAG  QUEUE  DISK  FREE  MEMORY  RELEASE",
-            "c1         complete    1,234,567         -    -      -     -     -       -        -",
+            "COUNTER    STATE           ITEMS  LAG  QUEUE  DISK  MEMORY  RELEASE  READINGS  FREE",
+            "c1         complete    1,234,567    -      -     -       -        -         -     -",
             "counter-2 reason: its queue was purged (7 s ago)",
         ] {
             assert!(text.lines().any(|other| other == line), "{line} in\n{text}");

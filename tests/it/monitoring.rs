@@ -66,7 +66,10 @@ async fn metrics_and_status_count_readings_and_tell_corrections_from_duplicates(
         assert_eq!(status["growth"]["tenants"], json!(fastest));
         let text = run(&["status", "--url", node.url()]).stdout;
         let rows = text.lines().filter(|line| line.contains(" complete "));
-        let cells = rows.map(|row| row.split_whitespace().nth(3)?.parse::<u64>().ok());
+        let cells = rows.map(|row| {
+            let (_, after_release) = row.split_once(env!("CARGO_PKG_VERSION"))?;
+            after_release.split_whitespace().next()?.parse::<u64>().ok()
+        });
         assert_eq!(cells.sum::<Option<u64>>(), Some(31), "{text}");
     }
 }
