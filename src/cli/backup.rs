@@ -66,9 +66,10 @@ pub async fn backup(args: &BackupArgs) -> Result<bool, CopyError> {
     if args.to == STREAM {
         let bytes = node::back_up_to(from, secret, args.rate, &mut io::stdout().lock()).await?;
         // Standard output has the backup.
-        match args.json {
-            true => super::print::print_json_error(&json!({ "bytes": bytes })),
-            false => print_error(&format!("wrote a backup of {}", size(bytes))),
+        if args.json {
+            super::print::print_json_error(&json!({ "bytes": bytes }));
+        } else {
+            print_error(&format!("wrote a backup of {}", size(bytes)));
         }
         return Ok(true);
     }
@@ -82,9 +83,10 @@ pub async fn backup(args: &BackupArgs) -> Result<bool, CopyError> {
         1 => format!("counter {}", summary.counter),
         _ => format!("service {}", copied.service),
     };
-    Ok(match args.json {
-        true => print_as_json(&copied),
-        false => print(&format!(
+    Ok(if args.json {
+        print_as_json(&copied)
+    } else {
+        print(&format!(
             "Backed up {what} to {}: {}. Received {} of {}. It has everything that was \
              acknowledged before {}.\n",
             args.to,
@@ -92,7 +94,7 @@ pub async fn backup(args: &BackupArgs) -> Result<bool, CopyError> {
             size(summary.received_bytes),
             size(summary.bytes),
             date(summary.taken_at_ms)
-        )),
+        ))
     })
 }
 

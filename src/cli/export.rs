@@ -122,9 +122,10 @@ pub enum ListError {
 /// # Errors
 /// The list is incomplete, or less exact than asked for.
 pub async fn tenants(args: &TenantsArgs) -> Result<bool, ListError> {
-    let layout = match args.json {
-        true => Layout::Json,
-        false => Layout::Text,
+    let layout = if args.json {
+        Layout::Json
+    } else {
+        Layout::Text
     };
     list(&args.list, layout, args.json, &ProgressBar::hidden()).await
 }

@@ -171,9 +171,10 @@ fn warnings(args: &AddKeyArgs) -> impl Iterator<Item = String> {
 /// all tenants.
 fn quoted(name: &str) -> String {
     let is_special = |c: char| c.is_whitespace() || matches!(c, ',' | '*' | '"');
-    match name == "all" || name.contains(is_special) {
-        true => format!("{name:?}"),
-        false => name.to_owned(),
+    if name == "all" || name.contains(is_special) {
+        format!("{name:?}")
+    } else {
+        name.to_owned()
     }
 }
 
@@ -293,9 +294,10 @@ fn row(key: &AccessKey, now_ms: u64) -> [String; 5] {
         Some(at) if at <= now_ms => "expired".to_owned(),
         Some(at) => date(at),
     };
-    let tenants = match key.is_restricted() {
-        true => tenants.join(","),
-        false => "all".to_owned(),
+    let tenants = if key.is_restricted() {
+        tenants.join(",")
+    } else {
+        "all".to_owned()
     };
     let limits = [
         (key.limits.requests_per_s, "requests/s"),

@@ -128,9 +128,10 @@ pub async fn seal_cluster(args: &SealArgs) -> Result<bool, OperatorError> {
         replace: args.replace,
     };
     let (nodes, unheard) = node::seal_cluster(&args.broker, secret, &by).await?;
-    let of = match nodes.is_empty() {
-        true => String::new(),
-        false => format!(" of {}", nodes.join(", ")),
+    let of = if nodes.is_empty() {
+        String::new()
+    } else {
+        format!(" of {}", nodes.join(", "))
     };
     let _ = print(&format!("Sealed the cluster{of}.\n"));
     if !unheard.is_empty() {

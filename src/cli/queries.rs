@@ -95,9 +95,10 @@ pub async fn health(args: HealthArgs) -> Result<bool, ClientError> {
         Some(Some(Purpose::Reads)) => HealthCheck::ReadyForReads,
     };
     let status = PublicClient::new(&args.node.url)?.health(check).await?;
-    Ok(match args.json {
-        true => print_json(&json!({ "status": status })),
-        false => print(&format!("{status}\n")),
+    Ok(if args.json {
+        print_json(&json!({ "status": status }))
+    } else {
+        print(&format!("{status}\n"))
     })
 }
 

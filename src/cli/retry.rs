@@ -66,16 +66,18 @@ pub(super) async fn retried<T>(
 
 /// What to do about an error that does not say it, as the end of its line.
 pub(super) fn remedy(error: &ClientError) -> &'static str {
-    match error.is_retryable() {
-        true => "; check --url and `headcount status`, then run the command again",
-        false => "",
+    if error.is_retryable() {
+        "; check --url and `headcount status`, then run the command again"
+    } else {
+        ""
     }
 }
 
 /// Writes a warning to standard error.
 pub(super) fn warn(text: &str, json: bool) {
-    match json {
-        true => print_json_error(&serde_json::json!({ "warning": text })),
-        false => print_error(text),
+    if json {
+        print_json_error(&serde_json::json!({ "warning": text }))
+    } else {
+        print_error(text)
     }
 }

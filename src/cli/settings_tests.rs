@@ -116,9 +116,10 @@ fn table() -> String {
             Some((node.get_name().to_owned(), default_of(arg)))
         };
         let (names, defaults): (Vec<_>, Vec<_>) = nodes.iter().filter_map(of_node).unzip();
-        let of = match names.len() == nodes.len() {
-            true => "all".to_owned(),
-            false => names.join(", "),
+        let of = if names.len() == nodes.len() {
+            "all".to_owned()
+        } else {
+            names.join(", ")
         };
         let mut default = defaults[0].clone();
         for (name, other) in names.iter().zip(&defaults) {

@@ -452,9 +452,10 @@ pub async fn status(args: &StatusArgs) -> Result<bool, ClientError> {
         let status = in_time(ClusterStatus::ask(&client)).await;
         if !args.watch {
             let status = status?;
-            let written = match args.json {
-                true => print_json(&status.json()),
-                false => print(&status.text()),
+            let written = if args.json {
+                print_json(&status.json())
+            } else {
+                print(&status.text())
             };
             return Ok(written && status.is_healthy());
         }

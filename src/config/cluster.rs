@@ -129,13 +129,14 @@ impl BrokerArgs {
 
     /// Checks that there is a URL.
     pub(crate) fn check(&self) -> Result<(), InvalidSetting> {
-        match self.urls().is_empty() {
-            true => Err(InvalidSetting {
+        if self.urls().is_empty() {
+            Err(InvalidSetting {
                 key: "amqp-url",
                 fault: "it must be amqp://user:password@host:port/vhost or amqps://…, given here \
                         or in amqp-url-file",
-            }),
-            false => Ok(()),
+            })
+        } else {
+            Ok(())
         }
     }
 }

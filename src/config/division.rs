@@ -275,15 +275,16 @@ impl DivisionArgs {
         let agrees = (own.partitioning, own.replicas, own.placement)
             == (cluster.partitioning, cluster.replicas, cluster.placement)
             && (own.counters.continues(theirs) || theirs.continues(&own.counters));
-        match agrees {
-            true => Ok(()),
-            false => Err(format!(
+        if agrees {
+            Ok(())
+        } else {
+            Err(format!(
                 "this cluster has --partitions {} --replicas {} --placement {} --counters \
                  {theirs}: set the same, or leave them out",
                 cluster.partitioning.count(),
                 cluster.replicas,
                 format!("{:?}", cluster.placement).to_lowercase(),
-            )),
+            ))
         }
     }
 
@@ -292,9 +293,10 @@ impl DivisionArgs {
     /// # Errors
     /// Which setting does not fit such a cluster.
     pub fn undivided(&self) -> Result<Self, String> {
-        match self.are_several() {
-            true => Err("this cluster has one partition: leave out --partitions".to_owned()),
-            false => self.clone().checked(),
+        if self.are_several() {
+            Err("this cluster has one partition: leave out --partitions".to_owned())
+        } else {
+            self.clone().checked()
         }
     }
 
@@ -303,9 +305,10 @@ impl DivisionArgs {
     /// # Errors
     /// Which setting is missing, or does not fit the defaults of the others.
     pub fn with_defaults(&self) -> Result<Self, String> {
-        match self.are_several() && !self.has_counters() {
-            true => Err("set counters and replicas as on the coordinators".to_owned()),
-            false => self.clone().checked(),
+        if self.are_several() && !self.has_counters() {
+            Err("set counters and replicas as on the coordinators".to_owned())
+        } else {
+            self.clone().checked()
         }
     }
 
@@ -348,12 +351,13 @@ impl DivisionArgs {
         let last = Partition(self.partitioning().count() - 1);
         let changes = self.counters().changes().len();
         let is_short = |counter: &CounterName| counter.in_partition(last, changes).is_some();
-        match counters.iter().all(is_short) {
-            true => Ok(()),
-            false => invalid(
+        if counters.iter().all(is_short) {
+            Ok(())
+        } else {
+            invalid(
                 "counters",
                 "with several partitions, names may have 55 characters",
-            ),
+            )
         }
     }
 }

@@ -47,9 +47,12 @@ pub(super) fn parse(text: &str) -> Result<String, &'static str> {
         .map(renamed)
         .collect();
     let is_level = |directive: &String| !directive.contains(['=', '[']);
-    let is_right = |directive: &String| match is_level(directive) {
-        true => directive.parse::<LevelFilter>().is_ok(),
-        false => directive.parse::<Directive>().is_ok(),
+    let is_right = |directive: &String| {
+        if is_level(directive) {
+            directive.parse::<LevelFilter>().is_ok()
+        } else {
+            directive.parse::<Directive>().is_ok()
+        }
     };
     if directives.is_empty() || !directives.iter().all(is_right) {
         return Err(

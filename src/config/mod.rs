@@ -326,9 +326,10 @@ impl CounterArgs {
                         one among them",
             });
         }
-        match division.is_sufficient() {
-            true => division.check()?,
-            false => division.check_own()?,
+        if division.is_sufficient() {
+            division.check()?;
+        } else {
+            division.check_own()?;
         }
         self.cluster.check(&self.common)
     }
@@ -337,9 +338,10 @@ impl CounterArgs {
 impl CoordinatorArgs {
     /// Checks the settings that depend on each other.
     pub(crate) fn check(&self) -> Result<(), InvalidSetting> {
-        match self.division.has_counters() {
-            true => self.division.check()?,
-            false => self.division.check_own()?,
+        if self.division.has_counters() {
+            self.division.check()?;
+        } else {
+            self.division.check_own()?;
         }
         if !self.division.has_counters() && self.division.is_undivided() {
             return Err(InvalidSetting {
@@ -402,12 +404,13 @@ impl ApiArgs {
 
     /// Checks the settings that depend on each other.
     pub(crate) fn check(&self) -> Result<(), InvalidSetting> {
-        match self.bodies_bytes_max < self.body_bytes_max {
-            true => Err(InvalidSetting {
+        if self.bodies_bytes_max < self.body_bytes_max {
+            Err(InvalidSetting {
                 key: "bodies-bytes-max",
                 fault: "it must be at least body-bytes-max",
-            }),
-            false => Ok(()),
+            })
+        } else {
+            Ok(())
         }
     }
 }

@@ -97,14 +97,16 @@ impl Reload {
                 }
             }
         }
-        let changed = match changed.is_empty() {
-            true => "nothing".to_owned(),
-            false => changed.join(", "),
+        let changed = if changed.is_empty() {
+            "nothing".to_owned()
+        } else {
+            changed.join(", ")
         };
         // The operator looks for this line, whatever the level is.
-        match tracing::enabled!(tracing::Level::INFO) {
-            true => tracing::info!(changed, "settings reloaded"),
-            false => tracing::warn!(changed, "settings reloaded"),
+        if tracing::enabled!(tracing::Level::INFO) {
+            tracing::info!(changed, "settings reloaded");
+        } else {
+            tracing::warn!(changed, "settings reloaded");
         }
         // Only now, because the next level may hide that line.
         if let Some(next) = next {
@@ -131,11 +133,12 @@ impl Reload {
     ) -> Result<Outcome, String> {
         read(&sources.value(key).unwrap_or_default())?;
         let now = content(sources, key);
-        match self.files.insert(key, now.clone()) == Some(now) {
-            true => Ok(Outcome::Same),
-            false => Ok(Outcome::Changed(
+        if self.files.insert(key, now.clone()) == Some(now) {
+            Ok(Outcome::Same)
+        } else {
+            Ok(Outcome::Changed(
                 " (used from the next connection on; other hosts need a restart)".to_owned(),
-            )),
+            ))
         }
     }
 
@@ -151,9 +154,10 @@ impl Reload {
                                into a second line";
                     return Err(why.to_owned());
                 }
-                match secret.change(&next) {
-                    true => Ok(Outcome::Changed(String::new())),
-                    false => Ok(Outcome::Same),
+                if secret.change(&next) {
+                    Ok(Outcome::Changed(String::new()))
+                } else {
+                    Ok(Outcome::Same)
                 }
             }
             _ => Err("restart the node to begin or to stop using a secret".to_owned()),

@@ -179,9 +179,10 @@ impl Sources {
         }
         let name = variable(&key);
         // An empty variable counts as not set.
-        let arg = match self.variables.get(&name).is_some_and(String::is_empty) {
-            true => arg,
-            false => arg.env(name),
+        let arg = if self.variables.get(&name).is_some_and(String::is_empty) {
+            arg
+        } else {
+            arg.env(name)
         };
         match self.file.as_ref().ok().and_then(|file| file.get(&key)) {
             Some(value) => arg.default_value(value.clone()),
@@ -195,9 +196,10 @@ impl Sources {
         let Some((source, value)) = self.find(key) else {
             return format!("{key} is not set: {fault}");
         };
-        let value = match SECRETS.contains(&key) || has_credentials(&value) {
-            true => "(hidden)",
-            false => &value,
+        let value = if SECRETS.contains(&key) || has_credentials(&value) {
+            "(hidden)"
+        } else {
+            &value
         };
         format!(
             "{key} is {value:?} (from {}): {fault}",

@@ -99,9 +99,10 @@ pub(super) fn node_url(text: &str) -> Parsed<String> {
     let is_bare = base.path().trim_matches('/').is_empty()
         && base.query().is_none()
         && base.fragment().is_none();
-    match is_bare && base.port() != Some(0) {
-        true => Ok(text.to_owned()),
-        false => Err("it must have the node's port, and nothing after it"),
+    if is_bare && base.port() != Some(0) {
+        Ok(text.to_owned())
+    } else {
+        Err("it must have the node's port, and nothing after it")
     }
 }
 
@@ -205,9 +206,10 @@ pub(super) fn url_file<T: FromStr<Err: Display>>(path: &str) -> Result<Vec<T>, S
         return Ok(Vec::new());
     }
     let urls = urls(&read(path)?)?;
-    match urls.is_empty() {
-        true => Err("it contains no URL".to_owned()),
-        false => Ok(urls),
+    if urls.is_empty() {
+        Err("it contains no URL".to_owned())
+    } else {
+        Ok(urls)
     }
 }
 

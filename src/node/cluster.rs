@@ -95,9 +95,10 @@ pub(super) fn connect(
         };
         // Clients that share requests must authenticate alike.
         let is_shown = matches!(authentication, Authentication::Shown(_));
-        let remote = match node.shares_requests && !is_shown {
-            true => RemoteCounter::one_of_several(name, &node.url, authentication, &client),
-            false => RemoteCounter::new(name, &node.url, authentication, &client),
+        let remote = if node.shares_requests && !is_shown {
+            RemoteCounter::one_of_several(name, &node.url, authentication, &client)
+        } else {
+            RemoteCounter::new(name, &node.url, authentication, &client)
         };
         let remote = remote.map_err(|error| error.to_string())?;
         Ok(Arc::new(remote) as Arc<dyn Peer>)

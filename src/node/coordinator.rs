@@ -107,14 +107,15 @@ async fn division(
     }
     tracing::warn!("counters is not set: this coordinator starts once it hears one that has them");
     let (division, changes) = Changes::learn(own, amqp).await?;
-    match division.are_several() {
-        true => Ok((division, changes)),
-        false => Err(NodeError::Setting {
+    if division.are_several() {
+        Ok((division, changes))
+    } else {
+        Err(NodeError::Setting {
             key: "counters",
             detail:
                 "this cluster has one partition, so it must name the counters, such as c1,c2,c3"
                     .to_owned(),
-        }),
+        })
     }
 }
 

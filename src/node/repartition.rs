@@ -70,9 +70,10 @@ const DIFFERS: &str = "did not have the items that were written to it: check the
 
 fn refuse_if(is_wrong: bool, path: &Path, why: &'static str) -> Result<(), RepartitionError> {
     let path = path.to_owned();
-    match is_wrong {
-        true => Err(RepartitionError::Refused { path, why }),
-        false => Ok(()),
+    if is_wrong {
+        Err(RepartitionError::Refused { path, why })
+    } else {
+        Ok(())
     }
 }
 

@@ -121,12 +121,13 @@ pub(super) async fn open_endpoints(
         let endpoint = Endpoint {
             listener,
             access: access.clone(),
-            limits: match only_probes {
-                true => ServerLimits {
+            limits: if only_probes {
+                ServerLimits {
                     connections_max: limits.connections_max.min(PROBE_CONNECTIONS),
                     ..limits
-                },
-                false => limits,
+                }
+            } else {
+                limits
             },
             only_probes,
             // A socket on this machine and probes need no encryption.

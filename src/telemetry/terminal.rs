@@ -17,9 +17,12 @@ pub(crate) fn escaped(text: &str, is_escaped: impl Fn(char) -> bool) -> Cow<'_, 
     if !text.contains(&is_escaped) {
         return text.into();
     }
-    let shown = text.chars().map(|it| match is_escaped(it) {
-        true => format!("\\u{:04x}", u32::from(it)),
-        false => it.to_string(),
+    let shown = text.chars().map(|it| {
+        if is_escaped(it) {
+            format!("\\u{:04x}", u32::from(it))
+        } else {
+            it.to_string()
+        }
     });
     shown.collect()
 }
@@ -32,9 +35,10 @@ fn is_directed(it: char) -> bool {
 /// Lines as `stream` gets them. A terminal gets no control characters but newlines and tabs.
 pub(crate) fn shown_on<'t>(stream: &impl IsTerminal, text: &'t str) -> Cow<'t, str> {
     let is_obeyed = |it: char| is_directed(it) || it.is_control() && !matches!(it, '\n' | '\t');
-    match stream.is_terminal() {
-        true => escaped(text, is_obeyed),
-        false => text.into(),
+    if stream.is_terminal() {
+        escaped(text, is_obeyed)
+    } else {
+        text.into()
     }
 }
 
@@ -45,12 +49,11 @@ pub(super) struct LogStream {
 
 impl Write for LogStream {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        match self.is_terminal {
-            true => {
-                let text = String::from_utf8_lossy(line);
-                io::stderr().write_all(escaped(&text, is_directed).as_bytes())?;
-            }
-            false => io::stderr().write_all(line)?,
+        if self.is_terminal {
+            let text = String::from_utf8_lossy(line);
+            io::stderr().write_all(escaped(&text, is_directed).as_bytes())?;
+        } else {
+            io::stderr().write_all(line)?;
         }
         Ok(line.len())
     }

@@ -27,9 +27,10 @@ async fn post_event(cluster: &mut Cluster, id: &str) -> ApiResponse {
 async fn post_until(cluster: &mut Cluster, id: &str, wanted: &str) -> ApiResponse {
     wait::until(wanted, async || {
         let answer = post_event(cluster, id).await;
-        match answer.text.contains(wanted) {
-            true => Ok(answer),
-            false => Err(answer.text),
+        if answer.text.contains(wanted) {
+            Ok(answer)
+        } else {
+            Err(answer.text)
         }
     })
     .await

@@ -51,9 +51,10 @@ async fn c1_gives_back(cluster: &Cluster) {
         let node = cluster.broker.node(0);
         let consumers = cluster.vhost.consumers(node, &queue)?;
         let ready = cluster.vhost.ready(node, &queue)?;
-        match consumers == 0 && ready >= 3 {
-            true => Ok(()),
-            false => Err(format!("{consumers} consumers, {ready} messages")),
+        if consumers == 0 && ready >= 3 {
+            Ok(())
+        } else {
+            Err(format!("{consumers} consumers, {ready} messages"))
         }
     })
     .await;

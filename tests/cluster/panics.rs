@@ -134,9 +134,10 @@ impl Victim {
         let mut errors = log
             .lines()
             .filter(|line| line.contains("\"level\":\"ERROR\""));
-        match errors.any(|line| line.contains(&message)) {
-            true => None,
-            false => fault("no error in its log has the panic's message", &self.process),
+        if errors.any(|line| line.contains(&message)) {
+            None
+        } else {
+            fault("no error in its log has the panic's message", &self.process)
         }
     }
 }

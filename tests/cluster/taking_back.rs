@@ -29,9 +29,10 @@ async fn send_until(
     wait::until(path, async || {
         let request = cluster.http.request(method.clone(), &url);
         let answer = ApiResponse::of(body.iter().fold(request, |it, body| it.json(body))).await;
-        match wanted(&answer) {
-            true => Ok(answer),
-            false => Err(answer.text),
+        if wanted(&answer) {
+            Ok(answer)
+        } else {
+            Err(answer.text)
         }
     })
     .await

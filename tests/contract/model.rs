@@ -55,12 +55,11 @@ impl Host for RealHost {
 
     fn set_majority(&self, has_majority: bool) {
         let others = &self.0.nodes()[1..];
-        match has_majority {
-            true => {
-                others.iter().for_each(BrokerNode::start);
-                others.iter().for_each(|node| node.wait_until_of(3));
-            }
-            false => others.iter().for_each(BrokerNode::kill),
+        if has_majority {
+            others.iter().for_each(BrokerNode::start);
+            others.iter().for_each(|node| node.wait_until_of(3));
+        } else {
+            others.iter().for_each(BrokerNode::kill)
         }
     }
 }

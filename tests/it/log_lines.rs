@@ -130,9 +130,10 @@ async fn lines_of_refusals(node: &Node, count: u64) -> Vec<Value> {
         let refused = lines.filter(|line: &Value| line["message"] == "request failed");
         let refused: Vec<Value> = refused.collect();
         let times = refused.iter().filter_map(|line| line["times"].as_u64());
-        match times.sum::<u64>() == count {
-            true => Ok(refused),
-            false => Err(log),
+        if times.sum::<u64>() == count {
+            Ok(refused)
+        } else {
+            Err(log)
         }
     })
     .await

@@ -44,9 +44,10 @@ impl Load {
     /// The most memory by the formula, in bytes.
     fn bytes_max(&self) -> u64 {
         let budget = self.memory_mb * MIB;
-        let (names, per_key) = match self.tenants < MANY_TENANTS {
-            true => (0, BYTES_PER_KEY),
-            false => (budget / 4, BYTES_PER_KEY_OF_MANY_TENANTS),
+        let (names, per_key) = if self.tenants < MANY_TENANTS {
+            (0, BYTES_PER_KEY)
+        } else {
+            (budget / 4, BYTES_PER_KEY_OF_MANY_TENANTS)
         };
         let commit = (COMMIT_KB_PER_READING * 1_000.0) as u64 * PER_POST;
         let (keys, added) = match self.kind {

@@ -14,12 +14,13 @@ fn sh(dir: &Path, script: &str) -> Result<(), String> {
     shell.args(["-ec", script]).current_dir(dir);
     let ran = shell.env("CHECKOUT", env!("CARGO_MANIFEST_DIR")).output();
     let ran = ran.expect("a shell");
-    match ran.status.success() {
-        true => Ok(()),
-        false => Err(format!(
+    if ran.status.success() {
+        Ok(())
+    } else {
+        Err(format!(
             "{script}: {}",
             String::from_utf8_lossy(&ran.stderr)
-        )),
+        ))
     }
 }
 

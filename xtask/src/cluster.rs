@@ -173,9 +173,10 @@ impl Cluster {
         run_command(&mut workspace.shell(&script), READY_LIMIT)?;
         let settings = fs::read_to_string(data.join("broker-settings/rabbitmq.conf"));
         // A broker finds its data by its name. Two measurements need two names.
-        let name = match is_ephemeral {
-            true => format!("headcount-{port}@localhost"),
-            false => "headcount@localhost".to_owned(),
+        let name = if is_ephemeral {
+            format!("headcount-{port}@localhost")
+        } else {
+            "headcount@localhost".to_owned()
         };
         let dir = data.join("rabbitmq");
         let broker = BrokerNode::in_dir(&name, port, &dir, &settings.map_err(fault)?);
@@ -275,9 +276,10 @@ impl Cluster {
         let _ = self.stop_nodes();
         self.broker.stop();
         println!("stopped; the logs are in {}", self.logs.display());
-        match self.is_ephemeral {
-            true => fs::remove_dir_all(&self.data).map_err(|why| format!("data is left: {why}")),
-            false => Ok(()),
+        if self.is_ephemeral {
+            fs::remove_dir_all(&self.data).map_err(|why| format!("data is left: {why}"))
+        } else {
+            Ok(())
         }
     }
 }

@@ -55,13 +55,14 @@ pub fn compare(workspace: &Workspace) -> Result<(), String> {
         return Ok(());
     }
     let moved = moved(&baseline, &parse(&count(workspace)?)?);
-    match moved.is_empty() {
-        true => Ok(()),
-        false => Err(format!(
+    if moved.is_empty() {
+        Ok(())
+    } else {
+        Err(format!(
             "{} deviate by more than {CHANGE_PERCENT_MAX} %; if that is intended, run `cargo xtask \
              instructions --renew` and commit {BASELINE}",
             moved.join(", ")
-        )),
+        ))
     }
 }
 

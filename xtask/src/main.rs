@@ -92,9 +92,10 @@ fn main() -> ExitCode {
         Task::Dist(options) => dist::run(&workspace, &options),
         Task::Instructions { install, renew } => {
             tools::prepare(&workspace, &["cc", "valgrind"], install)?;
-            match renew {
-                true => instructions::renew(&workspace),
-                false => instructions::compare(&workspace),
+            if renew {
+                instructions::renew(&workspace)
+            } else {
+                instructions::compare(&workspace)
             }
         }
         Task::Sim { options } => simulate(&workspace, &options),

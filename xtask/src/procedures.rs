@@ -118,12 +118,13 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
     let report = report(&commit, &rows);
     let written = fs::write(workspace.root.join(REPORT), report);
     written.map_err(|why| format!("can't write {REPORT}: {why}"))?;
-    match failed.is_empty() {
-        true => Ok(()),
-        false => Err(format!(
+    if failed.is_empty() {
+        Ok(())
+    } else {
+        Err(format!(
             "these procedures do not work: {}",
             failed.join("; ")
-        )),
+        ))
     }
 }
 

@@ -56,9 +56,10 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
     let (program, torture) = build(workspace, options.debug)?;
     let mut command = Command::new(torture);
     if let Some(commit) = &options.upgrade_from {
-        let program = match options.debug {
-            true => releases::build_with(workspace, commit, &[], "debug/headcount")?,
-            false => releases::build(workspace, commit)?,
+        let program = if options.debug {
+            releases::build_with(workspace, commit, &[], "debug/headcount")?
+        } else {
+            releases::build(workspace, commit)?
         };
         command.arg("--upgrade-from").arg(program);
     }

@@ -47,9 +47,10 @@ fn main() -> anyhow::Result<()> {
 /// Latencies in microseconds, with the field names of `headcount bench`; none is null.
 fn latency_json(latencies: &Histogram<u64>) -> Value {
     let at = |quantile| latencies.value_at_quantile(quantile);
-    match latencies.is_empty() {
-        true => Value::Null,
-        false => json!({
+    if latencies.is_empty() {
+        Value::Null
+    } else {
+        json!({
             "mean": latencies.mean(),
             "p50": at(0.5),
             "p90": at(0.9),
@@ -57,6 +58,6 @@ fn latency_json(latencies: &Histogram<u64>) -> Value {
             "p999": at(0.999),
             "max": latencies.max(),
             "count": latencies.len(),
-        }),
+        })
     }
 }

@@ -128,13 +128,16 @@ impl Load<'_> {
         let mut connection = Connection::open(options.port).await?;
         let prefix = format!("{:011x}-{index}-", std::process::id());
         let (mut request, mut items) = (Vec::new(), Vec::new());
-        let id = |out: &mut Vec<u8>, number: u64| match options.uuids {
-            true => word(
-                out,
-                &uuid(std::process::id().into(), index << 40 | number),
-                "",
-            ),
-            false => numbered(out, &prefix, number),
+        let id = |out: &mut Vec<u8>, number: u64| {
+            if options.uuids {
+                word(
+                    out,
+                    &uuid(std::process::id().into(), index << 40 | number),
+                    "",
+                )
+            } else {
+                numbered(out, &prefix, number)
+            }
         };
         for first in (0..).step_by(options.items_per_request as usize) {
             let tenant = |number| below(mix(index << 40 | number), options.tenants);

@@ -272,12 +272,13 @@ impl Verifier {
             askers.windows.clear();
             return Err(Denied::OtherChallenge);
         }
-        match askers.windows.entry(asker).or_default().accept(number) {
-            true => Ok(Exchange {
+        if askers.windows.entry(asker).or_default().accept(number) {
+            Ok(Exchange {
                 key,
                 request: given,
-            }),
-            false => Err(Denied::Replayed),
+            })
+        } else {
+            Err(Denied::Replayed)
         }
     }
 }

@@ -99,9 +99,10 @@ impl Request {
         let due = repeated.map(|at| &closings[at].period.from);
         let from = match (due.or(last.map(|it| &it.to)), given) {
             (Some(due), Some(given)) if instant(due) != instant(&given) => {
-                let hint = match instant(&given) > instant(due) && repeated.is_none() {
-                    true => "if it is right, a closing is missing from the folder",
-                    false => "a period is closed only once",
+                let hint = if instant(&given) > instant(due) && repeated.is_none() {
+                    "if it is right, a closing is missing from the folder"
+                } else {
+                    "a period is closed only once"
                 };
                 return Err(format!("--from is {given}, but must be {due}; {hint}"));
             }

@@ -71,9 +71,10 @@ pub fn parse_unix(text: &str) -> Result<i64, TimeError> {
         && digits[0] != b'0'
         && digits.iter().all(u8::is_ascii_digit);
     let add = |sum, digit: &u8| sum * 10 + i64::from(digit - b'0');
-    match is_usual {
-        true => Ok(digits[..10].iter().fold(0, add)),
-        false => parse_any_number(text, 0),
+    if is_usual {
+        Ok(digits[..10].iter().fold(0, add))
+    } else {
+        parse_any_number(text, 0)
     }
 }
 
@@ -280,9 +281,10 @@ impl Rest<'_> {
     }
 
     fn pair_after(&mut self, byte: u8) -> Result<i8, TimeError> {
-        match self.skip(&[byte]) {
-            true => self.pair(),
-            false => Err(TimeError::Form),
+        if self.skip(&[byte]) {
+            self.pair()
+        } else {
+            Err(TimeError::Form)
         }
     }
 

@@ -344,9 +344,10 @@ fn doubt(asked: Asked<'_>, offset: Offset, boundaries: &[Timestamp]) -> Option<&
     let crosses_change = minutes > 0
         && of_to.flatten().is_some()
         && [1, 23].map(|hours| hours * 60 * 60).contains(&to_later);
-    let is_doubtful = match has_calendar_steps {
-        true => begins_month || crosses_change || (has_months && is_east && from.day() >= 28),
-        false => begins_month && of_to == Some(None),
+    let is_doubtful = if has_calendar_steps {
+        begins_month || crosses_change || (has_months && is_east && from.day() >= 28)
+    } else {
+        begins_month && of_to == Some(None)
     };
     is_doubtful.then_some(LOCAL_MIDNIGHT)
 }
@@ -442,9 +443,10 @@ fn written(instant: Timestamp, zone: &TimeZone) -> String {
     } else {
         3
     };
-    match offset.is_zero() || offset.seconds() % 60 != 0 {
-        true => format!("{instant:.digits$}"),
-        false => format!("{:.digits$}", instant.display_with_offset(offset)),
+    if offset.is_zero() || offset.seconds() % 60 != 0 {
+        format!("{instant:.digits$}")
+    } else {
+        format!("{:.digits$}", instant.display_with_offset(offset))
     }
 }
 

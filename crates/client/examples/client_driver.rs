@@ -91,9 +91,10 @@ async fn run(client: &Client, call: &Value) -> Result<Value, Value> {
         "lookup" => json!(client.lookup(tenant, text).await.map_err(failed)?.counted),
         "state" => json!(client.lookup(tenant, text).await.map_err(failed)?),
         "void" => {
-            let voided = match call[2].is_array() {
-                true => client.void_many(tenant, texts(&call[2])).await,
-                false => client.void(tenant, text).await,
+            let voided = if call[2].is_array() {
+                client.void_many(tenant, texts(&call[2])).await
+            } else {
+                client.void(tenant, text).await
             };
             voided.map_err(undelivered)?.into()
         }

@@ -301,11 +301,12 @@ pub(super) fn check_cursor_moves(
     asked: Option<&str>,
     next: Option<&str>,
 ) -> Result<(), ClientError> {
-    match asked.is_some() && next == asked {
-        true => Err(ClientError::Unexpected(
+    if asked.is_some() && next == asked {
+        Err(ClientError::Unexpected(
             "it repeats a page; check that no proxy ignores the query".to_owned(),
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 

@@ -112,9 +112,10 @@ pub(super) fn check_name(name: &str) -> Result<(), String> {
 }
 
 fn check_value(text: &str) -> Result<Decimal, DecimalError> {
-    match text.len() <= VALUE_CHARS_MAX {
-        true => Decimal::value(text),
-        false => Err(DecimalError::Form),
+    if text.len() <= VALUE_CHARS_MAX {
+        Decimal::value(text)
+    } else {
+        Err(DecimalError::Form)
     }
 }
 

@@ -94,9 +94,10 @@ pub(super) struct Listed<E> {
 impl<E> Listed<E> {
     /// Checks that it answers the request with this tenant and cursor.
     pub(super) fn check(&self, tenant: &str, cursor: Option<&str>) -> Result<(), ClientError> {
-        match self.tenant == tenant {
-            true => check_cursor_moves(cursor, self.next_cursor.as_deref()),
-            false => Err(unexpected("it has another tenant; check the proxy's paths")),
+        if self.tenant == tenant {
+            check_cursor_moves(cursor, self.next_cursor.as_deref())
+        } else {
+            Err(unexpected("it has another tenant; check the proxy's paths"))
         }
     }
 }
@@ -127,9 +128,10 @@ impl ReadingsPage {
         let place = |entry: &&RawValue| {
             let (json, start) = (entry.get(), body.as_ptr().addr());
             let start = json.as_ptr().addr() - start;
-            match json.starts_with('{') && json.contains(':') {
-                true => Ok(start..start + json.len()),
-                false => Err(unexpected("an entry is not a reading")),
+            if json.starts_with('{') && json.contains(':') {
+                Ok(start..start + json.len())
+            } else {
+                Err(unexpected("an entry is not a reading"))
             }
         };
         Ok(Self {

@@ -96,9 +96,10 @@ impl PublicClient {
     pub async fn erase(&self, tenant: &str) -> Result<(), ClientError> {
         let erase = |url| self.http.delete(url);
         let Erased { erased } = self.change(Route::erase(tenant)?, erase).await?;
-        match erased {
-            true => Ok(()),
-            false => Err(ClientError::Unexpected("it erased nothing".to_owned())),
+        if erased {
+            Ok(())
+        } else {
+            Err(ClientError::Unexpected("it erased nothing".to_owned()))
         }
     }
 

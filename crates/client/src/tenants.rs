@@ -54,11 +54,12 @@ pub(super) struct Listed {
 
 /// Checks that the cursor of a page comes after the one that was asked for.
 pub(super) fn check_cursor(asked: Option<&str>, next: Option<&str>) -> Result<(), ClientError> {
-    match next.is_some() && next <= asked {
-        true => Err(ClientError::Unexpected(
+    if next.is_some() && next <= asked {
+        Err(ClientError::Unexpected(
             "it repeats a page of tenants; check that no proxy ignores the query".to_owned(),
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 

@@ -263,9 +263,10 @@ impl Membership {
 
     fn moving(&self, name: &String) -> Option<Moving> {
         let former = self.former.as_ref()?;
-        let way = match former.contains(name) {
-            true => Moving::Leaving,
-            false => Moving::Joining,
+        let way = if former.contains(name) {
+            Moving::Leaving
+        } else {
+            Moving::Joining
         };
         (!self.configured.contains(name)).then_some(way)
     }

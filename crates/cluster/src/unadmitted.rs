@@ -38,9 +38,10 @@ impl<R: StoreReader> Unadmitted<R> {
         &self,
         answer: impl FnOnce() -> BoxFuture<'a, Result<T, QueryError>>,
     ) -> BoxFuture<'a, Result<T, QueryError>> {
-        match self.is_admitted() {
-            true => answer(),
-            false => std::future::ready(Err(QueryError::Unreachable(UNADMITTED.into()))).boxed(),
+        if self.is_admitted() {
+            answer()
+        } else {
+            std::future::ready(Err(QueryError::Unreachable(UNADMITTED.into()))).boxed()
         }
     }
 }

@@ -80,9 +80,10 @@ impl Shutdown {
     /// How a task ends that can no longer append. After a fatal error the task is done, because
     /// that error was already reported.
     pub(crate) fn without_log(&self) -> Ended {
-        match self.is_fatal() {
-            true => Ended::Done,
-            false => Ended::GaveUp("the log ended".to_owned()),
+        if self.is_fatal() {
+            Ended::Done
+        } else {
+            Ended::GaveUp("the log ended".to_owned())
         }
     }
 

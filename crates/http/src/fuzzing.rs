@@ -25,9 +25,10 @@ use headcount_model::Partitioning;
 /// Decompresses a body to at most `bytes_max` bytes; `None` if it is rejected.
 #[must_use]
 pub fn unpacked(is_gzip: bool, body: &[u8], bytes_max: usize) -> Option<Vec<u8>> {
-    let packing = match is_gzip {
-        true => Packing::Gzip,
-        false => Packing::Zstd,
+    let packing = if is_gzip {
+        Packing::Gzip
+    } else {
+        Packing::Zstd
     };
     let budget = Arc::new(MemoryBudget::new(8 * bytes_max, bytes_max));
     unpack(

@@ -104,12 +104,13 @@ impl<'f> Archive<'f> {
 
     pub(crate) fn bytes(&mut self, member: &Member) -> Result<impl Read, ReadError> {
         let bytes = self.0.by_index(member.index).map_err(unreadable)?;
-        match bytes.is_symlink() {
-            true => Err(ReadError::File(format!(
+        if bytes.is_symlink() {
+            Err(ReadError::File(format!(
                 "{} is a link; unpack the archive first",
                 shown(member.path.join("/"))
-            ))),
-            false => Ok(bytes),
+            )))
+        } else {
+            Ok(bytes)
         }
     }
 }

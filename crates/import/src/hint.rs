@@ -88,9 +88,12 @@ fn reading_flags(options: &ReadingOptions, missing: &str) -> Vec<(&'static str, 
     let values = options.values.iter().map(|it| ("--value-column", it));
     let dimensions = options.dimensions.iter();
     let columns = values.chain(dimensions.map(|it| ("--dimension-column", it)));
-    let mut flags = Vec::from_iter(columns.map(|(flag, it)| match it.column == missing {
-        true => (flag, format!("{}=COLUMN", it.name)),
-        false => (flag, format!("{}={}", it.name, it.column)),
+    let mut flags = Vec::from_iter(columns.map(|(flag, it)| {
+        if it.column == missing {
+            (flag, format!("{}=COLUMN", it.name))
+        } else {
+            (flag, format!("{}={}", it.name, it.column))
+        }
     }));
     flags.extend(options.decimal.map(|it| ("--decimal", it.to_string())));
     flags.extend((options.revision_column.clone()).map(|it| ("--revision-column", it)));
@@ -188,11 +191,12 @@ fn command(file: &str, columns: &[(&str, String)], rows: &Rows<'_>) -> String {
 /// Quotes `text` as one shell word, and replaces control characters.
 fn quoted(text: &str) -> String {
     let is_plain = |letter: char| letter.is_alphanumeric() || "_-./".contains(letter);
-    match !text.is_empty() && text.chars().all(is_plain) {
-        true => text.to_owned(),
-        false => format!(
+    if !text.is_empty() && text.chars().all(is_plain) {
+        text.to_owned()
+    } else {
+        format!(
             "'{}'",
             text.replace('\'', "'\\''").replace(char::is_control, "?")
-        ),
+        )
     }
 }

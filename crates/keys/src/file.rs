@@ -193,9 +193,10 @@ impl KeyFile {
             let before = keys.len();
             keys.retain(|key| key.name != name);
             left = keys.len();
-            match left < before {
-                true => Ok(()),
-                false => Err(KeyFileError::Unknown(name.to_owned())),
+            if left < before {
+                Ok(())
+            } else {
+                Err(KeyFileError::Unknown(name.to_owned()))
             }
         })?;
         Ok(left)

@@ -203,9 +203,10 @@ pub fn hide_keys(text: &str) -> String {
     for part in parts {
         let digits = part.bytes().take_while(u8::is_ascii_hexdigit).count();
         hidden += TEXT_PREFIX;
-        match digits >= 2 * RANDOM_BYTES {
-            true => hidden.extend(["(hidden)", &part[digits..]]),
-            false => hidden += part,
+        if digits >= 2 * RANDOM_BYTES {
+            hidden.extend(["(hidden)", &part[digits..]])
+        } else {
+            hidden += part
         }
     }
     hidden

@@ -111,9 +111,12 @@ pub(super) fn compare(prefix: &str, before: &[u64], after: &[u64], stats: &LoadS
         checked.exact &= count == least;
         if !(least..=most).contains(&count) {
             checked.wrong += 1;
-            checked.example.get_or_insert_with(|| match least == most {
-                true => format!("{prefix}-t{tenant} has {count} items, not {least}"),
-                false => format!("{prefix}-t{tenant} has {count} items, not {least} to {most}"),
+            checked.example.get_or_insert_with(|| {
+                if least == most {
+                    format!("{prefix}-t{tenant} has {count} items, not {least}")
+                } else {
+                    format!("{prefix}-t{tenant} has {count} items, not {least} to {most}")
+                }
             });
         }
     }

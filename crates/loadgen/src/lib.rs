@@ -123,13 +123,15 @@ pub async fn run(
     let prefix = options.prefix.as_ref().unwrap_or(&run_name);
     let checks = options.check && options.work.posts();
     // Tenants with a random prefix do not exist yet, so their counts are 0.
-    let counts_before = match checks && options.prefix.is_some() {
-        true => check::counts(&client, prefix, options.tenants).await?,
-        false => Vec::new(),
+    let counts_before = if checks && options.prefix.is_some() {
+        check::counts(&client, prefix, options.tenants).await?
+    } else {
+        Vec::new()
     };
-    let counters_before = match options.settle {
-        true => client.counters().await?,
-        false => Vec::new(),
+    let counters_before = if options.settle {
+        client.counters().await?
+    } else {
+        Vec::new()
     };
     let recipe = Recipe {
         authority: node_url.base.authority().to_owned(),
@@ -150,25 +152,24 @@ pub async fn run(
     let running = tokio::task::spawn_blocking(move || engine::run(&node_url, recipe, window));
     let run = running.await;
     let run = run.map_err(|error| BenchError::Thread(error.to_string()))??;
-    let settled = match options.settle {
-        true => {
-            let items = run.stats.acked_in_all();
-            let at = check::settle(&client, &counters_before, items).await?;
-            Some(at.saturating_duration_since(run.origin))
-        }
-        false => None,
+    let settled = if options.settle {
+        let items = run.stats.acked_in_all();
+        let at = check::settle(&client, &counters_before, items).await?;
+        Some(at.saturating_duration_since(run.origin))
+    } else {
+        None
     };
-    let checked = match checks {
-        true => {
-            let counts = check::counts(&client, prefix, options.tenants).await?;
-            Some(check::compare(prefix, &counts_before, &counts, &run.stats))
-        }
-        false => None,
+    let checked = if checks {
+        let counts = check::counts(&client, prefix, options.tenants).await?;
+        Some(check::compare(prefix, &counts_before, &counts, &run.stats))
+    } else {
+        None
     };
     let report = Report::new(url, prefix, options, &run, settled, checked.as_ref());
-    let text = match options.json {
-        true => report.json(),
-        false => report.text(),
+    let text = if options.json {
+        report.json()
+    } else {
+        report.text()
     };
     output.write_all(text.as_bytes())?;
     output.flush()?;

@@ -105,11 +105,12 @@ pub struct BenchOptions {
 
 fn prefix(text: &str) -> Result<String, String> {
     let allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-    match !text.is_empty() && text.len() <= PREFIX_CHARS_MAX && text.chars().all(allowed) {
-        true => Ok(text.to_owned()),
-        false => Err(format!(
+    if !text.is_empty() && text.len() <= PREFIX_CHARS_MAX && text.chars().all(allowed) {
+        Ok(text.to_owned())
+    } else {
+        Err(format!(
             "it must be 1 to {PREFIX_CHARS_MAX} letters, digits, -, _ and ."
-        )),
+        ))
     }
 }
 

@@ -54,9 +54,10 @@ struct Latency {
 
 /// `count` per second.
 fn per_second(count: u64, seconds: f64) -> f64 {
-    match seconds > 0.0 {
-        true => tenths(count as f64 / seconds),
-        false => 0.0,
+    if seconds > 0.0 {
+        tenths(count as f64 / seconds)
+    } else {
+        0.0
     }
 }
 
@@ -225,9 +226,10 @@ impl<'a> Report<'a> {
         .filter(|(_, count)| *count > 0)
         .map(|(what, count)| format!("  {what:<10}{:>14}\n", grouped(*count)))
         .collect();
-        match lines.is_empty() {
-            true => lines,
-            false => format!("\n{lines}"),
+        if lines.is_empty() {
+            lines
+        } else {
+            format!("\n{lines}")
         }
     }
 }

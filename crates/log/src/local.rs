@@ -129,9 +129,12 @@ impl Deliveries for LocalDeliveries {
     }
 
     fn refuse(&mut self, up_to: DeliveryTag, why: &str) -> bool {
-        self.settle(up_to, |waiting| match waiting.is_barrier {
-            true => Ok(waiting.new.take()),
-            false => Err(AppendError::Full(why.to_owned())),
+        self.settle(up_to, |waiting| {
+            if waiting.is_barrier {
+                Ok(waiting.new.take())
+            } else {
+                Err(AppendError::Full(why.to_owned()))
+            }
         });
         true
     }

@@ -276,9 +276,10 @@ fn checked_body(bytes: &[u8]) -> Result<&[u8], BatchDecodeError> {
     let (body, checksum) = bytes
         .split_last_chunk::<CHECKSUM_BYTES>()
         .ok_or(BatchDecodeError::NotABatch)?;
-    match crc32fast::hash(body) == u32::from_le_bytes(*checksum) {
-        true => Ok(body),
-        false => Err(BatchDecodeError::Checksum),
+    if crc32fast::hash(body) == u32::from_le_bytes(*checksum) {
+        Ok(body)
+    } else {
+        Err(BatchDecodeError::Checksum)
     }
 }
 

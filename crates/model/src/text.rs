@@ -41,9 +41,12 @@ pub fn is_unambiguous(address: &str) -> bool {
 #[must_use]
 pub fn csv_field(text: &str) -> Cow<'_, str> {
     if text.contains(char::is_control) {
-        let escaped = text.chars().map(|it| match it.is_control() {
-            true => format!("\\u{:04x}", u32::from(it)),
-            false => it.to_string(),
+        let escaped = text.chars().map(|it| {
+            if it.is_control() {
+                format!("\\u{:04x}", u32::from(it))
+            } else {
+                it.to_string()
+            }
         });
         return csv_field(&String::from_iter(escaped)).into_owned().into();
     }

@@ -299,9 +299,10 @@ impl<'r> Faults<'r> {
         if let Some(findings) = &mut self.findings {
             findings.valid = read - self.invalid_items;
         }
-        match self.refuse_all() {
-            true => Err(ParseError::Invalid(self.errors)),
-            false => Ok((self.invalid_items, self.errors)),
+        if self.refuse_all() {
+            Err(ParseError::Invalid(self.errors))
+        } else {
+            Ok((self.invalid_items, self.errors))
         }
     }
 }

@@ -142,9 +142,12 @@ impl ByReason {
     ) {
         let first = || Finding {
             index,
-            field: field.map(|it| match reason == Reason::MISSING_PATH {
-                true => it.name.chars().take(PATHS_CHARS_MAX).collect(),
-                false => shortened(it),
+            field: field.map(|it| {
+                if reason == Reason::MISSING_PATH {
+                    it.name.chars().take(PATHS_CHARS_MAX).collect()
+                } else {
+                    shortened(it)
+                }
             }),
             ..Finding::default()
         };

@@ -172,8 +172,9 @@ pub(crate) fn field_of_json(text: &str) -> Field<'_> {
 // Out of line, so that the code for strings stays small.
 #[inline(never)]
 fn number(text: &str) -> Field<'_> {
-    match text.bytes().any(|byte| matches!(byte, b'.' | b'e' | b'E')) {
-        true => Field::Inexact,
-        false => Field::Text(Cow::Borrowed(text)),
+    if text.bytes().any(|byte| matches!(byte, b'.' | b'e' | b'E')) {
+        Field::Inexact
+    } else {
+        Field::Text(Cow::Borrowed(text))
     }
 }

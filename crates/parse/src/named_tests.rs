@@ -33,9 +33,10 @@ fn read(layout: &Layout, body: &str) -> Result<Items, ParseError> {
 /// What `parse` finds, if invalid items refuse the body or not.
 fn found(partial: bool, parse: impl Fn(Rules<'_>) -> Result<Items, ParseError>) -> Findings {
     let (mut findings, mut room) = (Findings::default(), |_| true);
-    let invalid = match partial {
-        true => Invalid::IsLeftOut(&mut room),
-        false => Invalid::RefusesAll,
+    let invalid = if partial {
+        Invalid::IsLeftOut(&mut room)
+    } else {
+        Invalid::RefusesAll
     };
     let _ = parse(Rules {
         findings: Some(&mut findings),

@@ -221,13 +221,15 @@ impl ReadingRules<'_> {
             faults,
             is_valid: true,
         };
-        let mut amounts = match values.is_empty() {
-            true => reader.of_object("values", fields.values, VALUES_MAX, amount),
-            false => reader.of_paths(values, of_values, amount),
+        let mut amounts = if values.is_empty() {
+            reader.of_object("values", fields.values, VALUES_MAX, amount)
+        } else {
+            reader.of_paths(values, of_values, amount)
         };
-        let mut texts = match values.is_empty() && dimensions.is_empty() {
-            true => reader.of_object("dimensions", fields.dimensions, DIMENSIONS_MAX, dimension),
-            false => reader.of_paths(dimensions, of_dimensions, dimension),
+        let mut texts = if values.is_empty() && dimensions.is_empty() {
+            reader.of_object("dimensions", fields.dimensions, DIMENSIONS_MAX, dimension)
+        } else {
+            reader.of_paths(dimensions, of_dimensions, dimension)
         };
         let is_valid = reader.is_valid;
         let revision = self

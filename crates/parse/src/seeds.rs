@@ -152,9 +152,10 @@ pub(crate) fn unpaired_item<'a, S: Shape>(
     shape: &S,
     json: &'a RawValue,
 ) -> Result<Raw<'a, S>, serde_json::Error> {
-    match json.get().starts_with('"') {
-        true => Ok(RawItem::Other("a string")),
-        false => ItemSeed::<S, true>(shape).deserialize(json),
+    if json.get().starts_with('"') {
+        Ok(RawItem::Other("a string"))
+    } else {
+        ItemSeed::<S, true>(shape).deserialize(json)
     }
 }
 

@@ -162,9 +162,10 @@ impl RemoteCounter {
             Err(_) => Err(RequestFailure::unreachable("the request task has ended")),
         }?;
         let answer = query.decode(&body)?;
-        match query.fits(&answer) {
-            true => Ok(answer),
-            false => Err(RequestFailure::mismatch()),
+        if query.fits(&answer) {
+            Ok(answer)
+        } else {
+            Err(RequestFailure::mismatch())
         }
     }
 }
@@ -252,9 +253,10 @@ impl RemoteQuery for CountsQuery {
         }
         let (query, mut requirement) = (self.clone(), requirement.clone());
         let at_once = counter.is_known(&requirement.batches) || requirement.wait.is_zero();
-        let (batcher, wait_max) = match at_once {
-            true => (&counter.batchers.at_once, Duration::ZERO),
-            false => (&counter.batchers.shortly, MOMENT),
+        let (batcher, wait_max) = if at_once {
+            (&counter.batchers.at_once, Duration::ZERO)
+        } else {
+            (&counter.batchers.shortly, MOMENT)
         };
         requirement.wait = requirement.wait.min(wait_max);
         let asked = batcher.ask(counter.name.clone(), Request { query, requirement });

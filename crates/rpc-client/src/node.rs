@@ -340,9 +340,10 @@ async fn refusal(mut response: Response, has_secret: bool) -> RequestFailure {
         Some(problem) if problem.kind == STORE_PROBLEM => {
             RequestFailure::Answer(QueryError::Store(problem.detail))
         }
-        _ if status == UNAUTHORIZED => RequestFailure::unreachable(match has_secret {
-            true => "it rejects this node's cluster secret",
-            false => "it requires the cluster's secret; name its file in cluster-secret-file",
+        _ if status == UNAUTHORIZED => RequestFailure::unreachable(if has_secret {
+            "it rejects this node's cluster secret"
+        } else {
+            "it requires the cluster's secret; name its file in cluster-secret-file"
         }),
         Some(problem) => {
             RequestFailure::unreachable(format!("HTTP status {status}: {}", problem.detail))

@@ -97,9 +97,10 @@ impl RequestPermits {
     ) -> Result<(OwnedSemaphorePermit, Duration), RequestFailure> {
         let wait = deadline.saturating_duration_since(Instant::now());
         let at_once = is_known || wait.is_zero();
-        match at_once {
-            true => Ok((permit(&self.look_ups, deadline).await?, Duration::ZERO)),
-            false => Ok((permit(&self.moments, deadline).await?, wait.min(MOMENT))),
+        if at_once {
+            Ok((permit(&self.look_ups, deadline).await?, Duration::ZERO))
+        } else {
+            Ok((permit(&self.moments, deadline).await?, wait.min(MOMENT)))
         }
     }
 

@@ -97,12 +97,13 @@ impl Answered {
         let given = self.response.headers().get(ANSWER_HEADER);
         let status = self.response.status().as_u16();
         let is_signed = |given: &HeaderValue| exchange.is_answered(given.as_bytes(), status, body);
-        match given.is_some_and(is_signed) {
-            true => Ok(()),
-            false => Err(RequestFailure::unreachable(
+        if given.is_some_and(is_signed) {
+            Ok(())
+        } else {
+            Err(RequestFailure::unreachable(
                 "the response is not signed with the cluster's secret: another program has taken \
                  over the node's address, or the node has no secret",
-            )),
+            ))
         }
     }
 }

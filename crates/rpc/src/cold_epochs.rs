@@ -69,9 +69,10 @@ impl ColdPages {
         self.last = page.covered.last_epoch();
         self.read.add_all(&page.covered);
         let advances = self.last.is_some() && self.read.epochs() <= self.all.epochs();
-        match advances && page.cold.as_deref() == Some(&self.all) {
-            true => Ok(Some(page.covered)),
-            false => Err(QueryError::cold_epochs_changed()),
+        if advances && page.cold.as_deref() == Some(&self.all) {
+            Ok(Some(page.covered))
+        } else {
+            Err(QueryError::cold_epochs_changed())
         }
     }
 }

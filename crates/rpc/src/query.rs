@@ -201,9 +201,10 @@ pub struct Coverage {
 
 fn ascending<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<(Partition, bool)>, D::Error> {
     let all = Vec::<(Partition, bool)>::deserialize(from)?;
-    match all.is_sorted_by(|(one, _), (next, _)| one < next) {
-        true => Ok(all),
-        false => Err(de::Error::custom("partitions are not ascending")),
+    if all.is_sorted_by(|(one, _), (next, _)| one < next) {
+        Ok(all)
+    } else {
+        Err(de::Error::custom("partitions are not ascending"))
     }
 }
 

@@ -47,9 +47,10 @@ impl Pause {
                 }
                 None => false,
             };
-            match self.change(note) {
-                true => Poll::Pending,
-                false => work.as_mut().poll(context),
+            if self.change(note) {
+                Poll::Pending
+            } else {
+                work.as_mut().poll(context)
             }
         })
         .await

@@ -48,10 +48,10 @@ impl Timers {
 }
 
 /// The timers of this process.
-pub static TIMERS: LazyLock<Timers> =
-    LazyLock::new(
-        || match cfg!(debug_assertions) && std::env::var_os(SHORT_VARIABLE).is_some() {
-            true => Timers::SHORT,
-            false => Timers::USUAL,
-        },
-    );
+pub static TIMERS: LazyLock<Timers> = LazyLock::new(|| {
+    if cfg!(debug_assertions) && std::env::var_os(SHORT_VARIABLE).is_some() {
+        Timers::SHORT
+    } else {
+        Timers::USUAL
+    }
+});

@@ -270,12 +270,11 @@ impl MemoryStore {
     }
 
     fn check_space(&self) -> Result<(), StoreError> {
-        match self.is_full.load(Ordering::Acquire) {
-            false => Ok(()),
-            true => {
-                let full = io::ErrorKind::StorageFull.into();
-                Err(StoreError::writing("commit to", Path::new("memory"))(full))
-            }
+        if self.is_full.load(Ordering::Acquire) {
+            let full = io::ErrorKind::StorageFull.into();
+            Err(StoreError::writing("commit to", Path::new("memory"))(full))
+        } else {
+            Ok(())
         }
     }
 }

@@ -58,13 +58,14 @@ pub fn split(bytes: &[u8]) -> Option<(Origin, &[u8])> {
     let (partition, partitioning) = (Partition(cursor.u16()?), Partitioning::new(cursor.u16()?)?);
     let ids = (0..cursor.u8()?).map(|_| cursor.u128().map(ServiceId));
     let service = ids.collect::<Option<Vec<_>>>()?.into();
-    let restored = match cursor.bool()? {
-        false => None,
-        true => Some(Restored {
+    let restored = if cursor.bool()? {
+        Some(Restored {
             epoch: Epoch(cursor.u128()?),
             taken_at_ms: cursor.u64()?,
             is_identified: cursor.bool()?,
-        }),
+        })
+    } else {
+        None
     };
     let origin = Origin {
         service,

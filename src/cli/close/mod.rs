@@ -53,8 +53,9 @@ pub async fn close(args: &CloseArgs) -> Result<bool, CloseError> {
     if args.dry_run {
         warn("dry run: nothing was closed", json);
     }
-    Ok(match json {
-        true => report::print_ndjson(&closing)?,
-        false => report::print_tables(&closing, args.dry_run)?,
+    Ok(if json {
+        report::print_ndjson(&closing)?
+    } else {
+        report::print_tables(&closing, args.dry_run)?
     })
 }

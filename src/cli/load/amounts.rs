@@ -211,27 +211,26 @@ impl Amounts {
         let (place, id) = self.first_repeat.as_ref()?;
         let least = if self.is_full { "at least " } else { "" };
         let rows = if self.repeated == 1 { "row" } else { "rows" };
-        let other_ids = match self.as_posted {
-            true => "give each its own id",
-            false => {
-                "use --id-from-row, or an id of several columns, as in --id-column invoice,line"
-            }
+        let other_ids = if self.as_posted {
+            "give each its own id"
+        } else {
+            "use --id-from-row, or an id of several columns, as in --id-column invoice,line"
         };
-        let void = match is_posted {
-            true => {
-                "; then void all of this load's ids, by this command with void --readings in place \
+        let void = if is_posted {
+            "; then void all of this load's ids, by this command with void --readings in place \
                  of load"
-            }
-            false => "",
+        } else {
+            ""
         };
-        let remedy = match self.has_differing {
-            true => format!(
+        let remedy = if self.has_differing {
+            format!(
                 "If one row corrects the other, it needs a greater revision, as by \
                  --revision-column. If each row is to count, {other_ids}{void}"
-            ),
-            false => "All of them are exact copies, so the totals are right unless equal rows are \
+            )
+        } else {
+            "All of them are exact copies, so the totals are right unless equal rows are \
                       different readings"
-                .to_owned(),
+                .to_owned()
         };
         Some(format!(
             "{place}: the id {id:?} repeats. An id counts once, which leaves out {least}{} {rows} \

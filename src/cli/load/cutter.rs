@@ -181,9 +181,10 @@ impl<'a> Cutter<'a> {
                 self.is_zone_used |= self.progress.has_items && !self.progress.is_zone_unused;
             }
         }
-        match may_stop && stop.load(Ordering::Relaxed) {
-            true => Err(ReadError::Stopped),
-            false => Ok(()),
+        if may_stop && stop.load(Ordering::Relaxed) {
+            Err(ReadError::Stopped)
+        } else {
+            Ok(())
         }
     }
 
@@ -284,9 +285,10 @@ impl<'a> Cutter<'a> {
                 self.overlaps.add(reading.tenant, ms, id);
             }
         }
-        match load.target.is_void() {
-            true => write_item(&mut self.body, id, reading.tenant, None),
-            false => write_reading(&mut self.body, &Reading { id, ..reading }),
+        if load.target.is_void() {
+            write_item(&mut self.body, id, reading.tenant, None);
+        } else {
+            write_reading(&mut self.body, &Reading { id, ..reading });
         }
         self.added(line, start, reading.time_ms)
     }
@@ -321,9 +323,10 @@ impl<'a> Cutter<'a> {
         if checked_since.is_some_and(|it| it.elapsed() >= LOOK_AHEAD_MAX) {
             return Err(ReadError::Stopped);
         }
-        match self.begun.elapsed() >= AGE_MAX {
-            true => self.send(),
-            false => Ok(()),
+        if self.begun.elapsed() >= AGE_MAX {
+            self.send()
+        } else {
+            Ok(())
         }
     }
 

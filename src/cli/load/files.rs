@@ -29,12 +29,13 @@ impl<'a> Argument<'a> {
             name: part.path.display().to_string(),
             part: Some(part),
         };
-        let files = match name != "-" && Path::new(name).is_dir() {
-            true => parts(name).map(|parts| parts.into_iter().map(of_part).collect()),
-            false => Ok(vec![Named {
+        let files = if name != "-" && Path::new(name).is_dir() {
+            parts(name).map(|parts| parts.into_iter().map(of_part).collect())
+        } else {
+            Ok(vec![Named {
                 name: name.to_owned(),
                 part: None,
-            }]),
+            }])
         };
         Self { name, files }
     }

@@ -65,9 +65,10 @@ impl<'a> Polled<'a> {
         let left = self
             .left
             .get_or_insert_with(|| ioctl_fionread(self.file).unwrap_or(0));
-        match self.is_regular || *left == 0 {
-            true => Err(ReadError::Stopped),
-            false => Ok(()),
+        if self.is_regular || *left == 0 {
+            Err(ReadError::Stopped)
+        } else {
+            Ok(())
         }
     }
 }

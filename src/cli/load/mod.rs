@@ -168,9 +168,10 @@ impl Load {
 /// # Errors
 /// Not every item was acknowledged. Load the same files again once the cause is fixed.
 pub async fn load(args: &LoadArgs) -> Result<(), LoadError> {
-    let target = match args.has_values() {
-        true => Target::Readings,
-        false => Target::adding(args.time_column.is_some()),
+    let target = if args.has_values() {
+        Target::Readings
+    } else {
+        Target::adding(args.time_column.is_some())
     };
     post_files(args, target).await
 }
@@ -216,9 +217,10 @@ pub(super) async fn post_files(args: &LoadArgs, target: Target) -> Result<(), Lo
     }
     let summary = Summary::new(&load, elapsed, &outcome);
     // The items are loaded even if the summary can't be written.
-    let _ = match args.json {
-        true => print_json(&summary),
-        false => print(&summary.text()),
+    let _ = if args.json {
+        print_json(&summary)
+    } else {
+        print(&summary.text())
     };
     outcome
 }

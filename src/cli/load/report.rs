@@ -46,17 +46,23 @@ impl Report {
 
     /// Writes to standard error.
     fn tell(&self, text: &str, event: &Value) {
-        self.progress.suspend(|| match self.json {
-            true => print_json_error(event),
-            false => print_error(text),
+        self.progress.suspend(|| {
+            if self.json {
+                print_json_error(event)
+            } else {
+                print_error(text)
+            }
         });
     }
 
     /// Writes a result of a dry run. With JSON, standard output has only the summary.
     fn show(&self, text: &str, event: &Value) {
-        self.progress.suspend(|| match self.json {
-            true => print_json_error(event),
-            false => drop(print(text)),
+        self.progress.suspend(|| {
+            if self.json {
+                print_json_error(event)
+            } else {
+                drop(print(text))
+            }
         });
     }
 
@@ -174,9 +180,12 @@ impl Rejected {
     }
 
     fn others(&self) -> String {
-        let range = |(_, first, last): &(String, u64, u64)| match first == last {
-            true => first.to_string(),
-            false => format!("{first} to {last}"),
+        let range = |(_, first, last): &(String, u64, u64)| {
+            if first == last {
+                first.to_string()
+            } else {
+                format!("{first} to {last}")
+            }
         };
         let files = self.ranges.chunk_by(|a, b| a.0 == b.0).map(|ranges| {
             let lines: Vec<String> = ranges.iter().map(range).collect();

@@ -170,18 +170,20 @@ impl Summary {
         text.extend(self.amounts.as_ref().map(Told::text));
         text.extend(self.compared.map(Compared::text));
         if self.in_doubt > 0 {
-            text += match self.voids {
-                true => "Items in doubt may be voided or not; void them again\n",
-                false => "Items in doubt may count or not; load them again, nothing counts twice\n",
+            text += if self.voids {
+                "Items in doubt may be voided or not; void them again\n"
+            } else {
+                "Items in doubt may count or not; load them again, nothing counts twice\n"
             };
         }
         if self.refused > 0 && !self.dry_run {
-            let _ = match self.skips {
-                true => writeln!(text, "{} items were rejected", HumanCount(self.refused)),
-                false => writeln!(
+            let _ = if self.skips {
+                writeln!(text, "{} items were rejected", HumanCount(self.refused))
+            } else {
+                writeln!(
                     text,
                     "--dry-run shows invalid rows; --skip-invalid skips them"
-                ),
+                )
             };
         }
         if self.trimmed > 0 {
@@ -196,9 +198,10 @@ impl Summary {
 
     fn headline(&self) -> String {
         let noun = self.noun;
-        match self.dry_run {
-            true => "Dry run: nothing was posted\n".to_owned(),
-            false => format!(
+        if self.dry_run {
+            "Dry run: nothing was posted\n".to_owned()
+        } else {
+            format!(
                 "{} {} {noun} in {:.1} s ({} {noun}/s) from {} lines read, {} retries\n",
                 match (self.to_the_end, self.voids) {
                     (true, false) => "Loaded",
@@ -210,7 +213,7 @@ impl Summary {
                 HumanCount((self.items as f64 / self.seconds.max(0.001)) as u64),
                 HumanCount(self.lines),
                 HumanCount(self.retries),
-            ),
+            )
         }
     }
 

@@ -71,9 +71,10 @@ fn change_of(args: &ChangeArgs) -> Result<CounterChange, OperatorError> {
 
 fn show(division: &DivisionArgs, json: bool) -> bool {
     let plan = Plan::of(division);
-    match json {
-        true => print_json(&plan),
-        false => print(&plan.text()),
+    if json {
+        print_json(&plan)
+    } else {
+        print(&plan.text())
     }
 }
 
@@ -124,9 +125,10 @@ async fn apply(
     let before = &options.progress.division;
     let history = before.counters();
     let is_new = history.with(change).is_some() || !history.changes().contains(change);
-    let next = match is_new {
-        true => changed(before, change)?,
-        false => before.clone(),
+    let next = if is_new {
+        changed(before, change)?
+    } else {
+        before.clone()
     };
     let mut watch = Watch::new(&options.progress, &next)?;
     if is_new && must_rest {

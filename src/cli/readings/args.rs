@@ -79,9 +79,10 @@ pub enum ReadingsFormat {
 impl ReadingsArgs {
     /// The format to write.
     pub(super) fn layout(&self) -> ReadingsFormat {
-        match self.json {
-            true => ReadingsFormat::Json,
-            false => self.format,
+        if self.json {
+            ReadingsFormat::Json
+        } else {
+            self.format
         }
     }
 

@@ -278,9 +278,10 @@ async fn carry_out(
         let reopened = retried(args.retry, print_error, async || client.reopen(name).await).await;
         reopened.map_err(|error| EraseError::Reopen(name.to_owned(), error))
     };
-    match args.reopen {
-        true => in_groups(names, REOPENINGS_MAX, "reopened", reopen).await,
-        false => Ok(()),
+    if args.reopen {
+        in_groups(names, REOPENINGS_MAX, "reopened", reopen).await
+    } else {
+        Ok(())
     }
 }
 

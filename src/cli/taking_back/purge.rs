@@ -71,9 +71,10 @@ pub enum PurgeError {
 /// A counter did not purge, or that is not known.
 pub async fn purge(args: &PurgeArgs) -> Result<bool, PurgeError> {
     let client = PublicClient::new(&args.node.url)?.with_key(&args.key.key)?;
-    let progress = match std::io::stderr().is_terminal() {
-        true => ProgressBar::new_spinner(),
-        false => ProgressBar::hidden(),
+    let progress = if std::io::stderr().is_terminal() {
+        ProgressBar::new_spinner()
+    } else {
+        ProgressBar::hidden()
     };
     let counters = follow_rounds(&client, args, &progress).await;
     progress.finish_and_clear();

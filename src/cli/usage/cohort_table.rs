@@ -113,9 +113,10 @@ impl<'a> Triangle<'a> {
     }
 
     fn number(&self, later: usize, active: u64, size: u64) -> String {
-        match later == 0 || self.args.counts {
-            true => HumanCount(active).to_string(),
-            false => percentage(active, size),
+        if later == 0 || self.args.counts {
+            HumanCount(active).to_string()
+        } else {
+            percentage(active, size)
         }
     }
 }

@@ -122,9 +122,12 @@ impl<'a> MeterLayout<'a> {
                 groups.iter().map(rows).collect()
             }
             UsageFormat::Json | UsageFormat::Ndjson => {
-                let json = |it| match mem::replace(&mut open.has_groups, true) {
-                    true => format!(",{}", output.json(it)),
-                    false => output.json(it),
+                let json = |it| {
+                    if mem::replace(&mut open.has_groups, true) {
+                        format!(",{}", output.json(it))
+                    } else {
+                        output.json(it)
+                    }
                 };
                 groups.iter().map(json).collect()
             }
@@ -141,9 +144,10 @@ impl<'a> MeterLayout<'a> {
             _ => return String::new(),
         };
         let end = if self.args.by.is_empty() { "" } else { "]" };
-        let missing = match open.missing.is_empty() {
-            true => String::new(),
-            false => format!(",\"missing_partitions\":{}", output.json(&open.missing)),
+        let missing = if open.missing.is_empty() {
+            String::new()
+        } else {
+            format!(",\"missing_partitions\":{}", output.json(&open.missing))
         };
         format!("{end},\"exact\":{}{missing}}}{line}", open.exact)
     }

@@ -433,9 +433,10 @@ fn settle(set: &Path, outcomes: Vec<Result<Received, Failure>>) -> Result<Vec<Cu
             Err(failure) => failures.push(failure.why),
         }
     }
-    match failures.is_empty() {
-        true => Ok(cuts),
-        false => Err(CopyError::Partly(failures)),
+    if failures.is_empty() {
+        Ok(cuts)
+    } else {
+        Err(CopyError::Partly(failures))
     }
 }
 

@@ -34,9 +34,12 @@ pub(super) fn to_repeat(cuts: &[Cut], reopenings: Option<u64>, repeats: usize) -
     let numbers = || cuts.iter().flat_map(|cut| cut.reopenings);
     let is_torn = cuts.len() > 1 && numbers().min() != numbers().max();
     let most_erased = cuts.iter().map(|cut| cut.summary.erased).max();
-    let is_stale = |cut: &Cut| match is_torn {
-        true => cut.reopenings != [reopenings; 2],
-        false => repeats < ERASURE_REPEATS_MAX && Some(cut.summary.erased) != most_erased,
+    let is_stale = |cut: &Cut| {
+        if is_torn {
+            cut.reopenings != [reopenings; 2]
+        } else {
+            repeats < ERASURE_REPEATS_MAX && Some(cut.summary.erased) != most_erased
+        }
     };
     Repeat {
         partitions: (0..cuts.len()).filter(|at| is_stale(&cuts[*at])).collect(),

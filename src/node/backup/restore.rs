@@ -258,9 +258,10 @@ fn targets(
             .map(|dir| Some((dir, LOCAL_COUNTER.to_owned())))
             .collect());
     };
-    let kept = match of.only().is_some() || settings.is_sufficient() {
-        true => stored_scheme::read(from).unwrap_or_default(),
-        false => stored_scheme::read(from)?,
+    let kept = if of.only().is_some() || settings.is_sufficient() {
+        stored_scheme::read(from).unwrap_or_default()
+    } else {
+        stored_scheme::read(from)?
     };
     let division = settings
         .restoring(of, kept)
@@ -513,9 +514,10 @@ fn of_stream<'a>(mut input: impl Read + 'a, name: String) -> Result<Input<'a>, C
     let path = PathBuf::from(&name);
     let mut next = move || {
         let chunk = read(&name)?;
-        let checked = match chunk.is_empty() {
-            true => std::mem::take(&mut check).finish().map(|()| None),
-            false => check.push(&chunk).map(|()| Some(chunk)),
+        let checked = if chunk.is_empty() {
+            std::mem::take(&mut check).finish().map(|()| None)
+        } else {
+            check.push(&chunk).map(|()| Some(chunk))
         };
         checked.map_err(|error| damaged(&name, error))
     };

@@ -30,9 +30,10 @@ pub(crate) fn next_dir(dir: &Path) -> PathBuf {
 /// The directory with the backup of a partition.
 pub(crate) fn dir_to_read(set: &Path, (partition, of): PartitionOf) -> PathBuf {
     let dir = set.join(place(partition, of));
-    match !dir.exists() && next_dir(&dir).exists() {
-        true => next_dir(&dir),
-        false => dir,
+    if !dir.exists() && next_dir(&dir).exists() {
+        next_dir(&dir)
+    } else {
+        dir
     }
 }
 
@@ -103,12 +104,13 @@ pub(crate) fn hold(dir: &Path) -> Result<Vec<File>, CopyError> {
     let locks = [LOCK, LOCK_FILE].map(|name| File::open(dir.join(name)));
     let locks = Vec::from_iter(locks.into_iter().flatten());
     let is_taken = |lock: &File| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock));
-    match locks.iter().any(is_taken) {
-        true => Err(unusable(
+    if locks.iter().any(is_taken) {
+        Err(unusable(
             dir.display(),
             "a backup is being made there; try again once that has ended",
-        )),
-        false => Ok(locks),
+        ))
+    } else {
+        Ok(locks)
     }
 }
 

@@ -162,9 +162,10 @@ fn stores_to_come(config: &CounterArgs, division: &DivisionArgs) -> Result<usize
     let own = own_replicas(&parts, &config.name.name, &config.store.dir.data_dir)?;
     let others = whole.counters.present().len().saturating_sub(1);
     let share = (parts.len() * whole.replicas).div_ceil(others.max(1));
-    Ok(match config.division.has_fixed_counters() {
-        true => stores_of(&own),
-        false => stores_of(&own).max(share.min(parts.len())),
+    Ok(if config.division.has_fixed_counters() {
+        stores_of(&own)
+    } else {
+        stores_of(&own).max(share.min(parts.len()))
     })
 }
 

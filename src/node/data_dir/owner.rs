@@ -45,9 +45,10 @@ impl Owner {
 fn hand_over(path: &Path, user: u32, group: u32) -> io::Result<()> {
     for entry in path.read_dir()? {
         let entry = entry?;
-        match entry.file_type()?.is_dir() {
-            true => hand_over(&entry.path(), user, group)?,
-            false => lchown(entry.path(), Some(user), Some(group))?,
+        if entry.file_type()?.is_dir() {
+            hand_over(&entry.path(), user, group)?
+        } else {
+            lchown(entry.path(), Some(user), Some(group))?
         }
     }
     // Last, so that nobody else can put something there meanwhile.

@@ -68,16 +68,17 @@ pub(crate) fn refuse_part(data_dir: &Path) -> Result<(), NodeError> {
 
 /// Refuses the data directory of one partition where there should be one for each of several.
 pub(crate) fn refuse_undivided(data_dir: &Path) -> Result<(), NodeError> {
-    match is_data_dir(data_dir) {
-        false => Ok(()),
-        true => Err(NodeError::Setting {
+    if is_data_dir(data_dir) {
+        Err(NodeError::Setting {
             key: "data-dir",
             detail: format!(
                 "{} has the items of all partitions: it belongs to a node without --partitions; \
                  headcount repartition divides it",
                 data_dir.display()
             ),
-        }),
+        })
+    } else {
+        Ok(())
     }
 }
 
@@ -141,16 +142,17 @@ pub(crate) fn local_dirs(
 
 /// Refuses a directory that `headcount repartition` has not finished.
 pub(crate) fn refuse_unfinished(data_dir: &Path) -> Result<(), NodeError> {
-    match data_dir.extension().is_some_and(|it| it == UNFINISHED) {
-        false => Ok(()),
-        true => Err(NodeError::Setting {
+    if data_dir.extension().is_some_and(|it| it == UNFINISHED) {
+        Err(NodeError::Setting {
             key: "data-dir",
             detail: format!(
                 "{} is of headcount repartition, which has not finished: delete it, and run that \
                  command again",
                 data_dir.display()
             ),
-        }),
+        })
+    } else {
+        Ok(())
     }
 }
 
@@ -168,32 +170,35 @@ pub fn stores_in(data_dir: &Path) -> Result<(Vec<PathBuf>, Option<u16>), NodeErr
     let dirs = part_dirs(data_dir);
     let opened = dirs.iter().filter_map(|dir| ReadOnlyDir::open(dir).ok());
     let are_local = opened.map(|dir| dir.identity().counter == LOCAL_COUNTER);
-    let dirs = match are_local.min() == Some(true) {
-        true => local_dirs(data_dir, partitioning)?,
-        false => dirs,
+    let dirs = if are_local.min() == Some(true) {
+        local_dirs(data_dir, partitioning)?
+    } else {
+        dirs
     };
     Ok((dirs, Some(partitioning.count())))
 }
 
 /// Refuses the place of a partition that has no store, although others have.
 pub(crate) fn refuse_missing(dir: &Path) -> Result<(), NodeError> {
-    match part_of(dir).is_none() || is_data_dir(dir) {
-        true => Ok(()),
-        false => Err(NodeError::Setting {
+    if part_of(dir).is_none() || is_data_dir(dir) {
+        Ok(())
+    } else {
+        Err(NodeError::Setting {
             key: "data-dir",
             detail: format!(
                 "{} is missing, or not restored: put it back, or restore its backup",
                 dir.display()
             ),
-        }),
+        })
     }
 }
 
 /// How an existing data directory is divided.
 pub(crate) fn partitioning_of(data_dir: &Path) -> Option<Partitioning> {
-    match is_data_dir(data_dir) {
-        true => Some(Partitioning::SINGLE),
-        false => Some(part_of(part_dirs(data_dir).first()?)?.1),
+    if is_data_dir(data_dir) {
+        Some(Partitioning::SINGLE)
+    } else {
+        Some(part_of(part_dirs(data_dir).first()?)?.1)
     }
 }
 

@@ -44,12 +44,13 @@ impl Changes {
         own: &DivisionArgs,
         watch: impl FnOnce() -> SchemeWatch,
     ) -> Self {
-        match division.are_several() && !own.has_counters() {
-            true => Self::Coordinators(Follower {
+        if division.are_several() && !own.has_counters() {
+            Self::Coordinators(Follower {
                 division,
                 watch: watch(),
-            }),
-            false => Self::File(CountersFile::new(division)),
+            })
+        } else {
+            Self::File(CountersFile::new(division))
         }
     }
 

@@ -115,10 +115,11 @@ pub fn path(read: &Read) -> String {
 /// The path of a read of usage, to which its consistency can be appended.
 pub fn usage_path(usage: &Usage) -> String {
     let tenant = encoded(&usage.tenant);
-    let route = match usage.is_listed {
+    let route = if usage.is_listed {
         // No other name with this prefix comes before it.
-        true => format!("/usage?prefix={tenant}&limit=1&"),
-        false => format!("/items/{tenant}/usage?"),
+        format!("/usage?prefix={tenant}&limit=1&")
+    } else {
+        format!("/items/{tenant}/usage?")
     };
     let [from, to] = [usage.period.start, usage.period.end].map(|it| instant(it * QUARTER_S));
     let step = usage.step.map(|step| format!("step={}&", step.as_str()));
@@ -171,9 +172,10 @@ fn usage_in(json: &Value, usage: &Usage) -> Option<Shown> {
         return None;
     }
     let is_asked = |row: &&Value| row["tenant"] == *usage.tenant;
-    let row = match usage.is_listed {
-        true => json["tenants"].as_array()?.iter().find(is_asked),
-        false => Some(Some(json).filter(is_asked)?),
+    let row = if usage.is_listed {
+        json["tenants"].as_array()?.iter().find(is_asked)
+    } else {
+        Some(Some(json).filter(is_asked)?)
     };
     let spans = usage.buckets();
     let Some(row) = row else {

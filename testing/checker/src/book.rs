@@ -184,15 +184,17 @@ impl Book {
             return 0;
         }
         let strong = read.consistency == Consistency::Strong;
-        let certain = match strong {
-            true => sight.certain_strongly,
-            false => sight.certain,
+        let certain = if strong {
+            sight.certain_strongly
+        } else {
+            sight.certain
         };
         let beside = |id: &&str| {
             let known = self.ids[*id];
-            match strong {
-                true => !known.is_certain_strongly(read.face),
-                false => !known.is_certain(read.face),
+            if strong {
+                !known.is_certain_strongly(read.face)
+            } else {
+                !known.is_certain(read.face)
             }
         };
         sight

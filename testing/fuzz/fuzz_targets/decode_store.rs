@@ -16,12 +16,13 @@ use std::sync::LazyLock;
 use headcount_store::disk::fuzzing::{StoreFiles, exercise, sample, seal};
 
 /// As a test, this file is part of the root package.
-const FORMER_DIR: &str = match cfg!(test) {
-    true => concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/124013a/folder"),
-    false => concat!(
+const FORMER_DIR: &str = if cfg!(test) {
+    concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/124013a/folder")
+} else {
+    concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/../../tests/fixtures/124013a/folder"
-    ),
+    )
 };
 
 static SAMPLE: LazyLock<StoreFiles> = LazyLock::new(|| checked(sample(false).expect("a store")));

@@ -17,9 +17,10 @@ const ITEMS_MAX: usize = 100;
 fn text(value: &RawValue) -> Option<String> {
     let written = value.get();
     let digits = written.strip_prefix('-').unwrap_or(written);
-    match digits.bytes().all(|byte| byte.is_ascii_digit()) {
-        true => Some(written.to_owned()),
-        false => serde_json::from_str(written).ok(),
+    if digits.bytes().all(|byte| byte.is_ascii_digit()) {
+        Some(written.to_owned())
+    } else {
+        serde_json::from_str(written).ok()
     }
 }
 

@@ -93,9 +93,10 @@ impl Sending {
         let (path, body) = api::request(post);
         let body = Bytes::from(body.to_string());
         let is_torn = dice.below(TORN_BODIES) == 0;
-        let first = match is_torn {
-            true => dice.below(body.len() as u64) as usize,
-            false => body.len(),
+        let first = if is_torn {
+            dice.below(body.len() as u64) as usize
+        } else {
+            body.len()
         };
         Self {
             path,
@@ -110,9 +111,10 @@ impl Sending {
         let (first, rest) = (self.body.slice(..self.first), self.body.slice(self.first..));
         let (pause, is_whole) = (self.pause, self.is_whole);
         let later = stream::once(async move {
-            match is_whole {
-                true => sleep(pause).await,
-                false => pending().await,
+            if is_whole {
+                sleep(pause).await;
+            } else {
+                pending::<()>().await;
             }
             Ok(rest)
         });
@@ -133,11 +135,12 @@ pub(crate) async fn write(cluster: Arc<SimCluster>, client: usize, plan: &Plan) 
                 id: id(&mut dice).to_string(),
             })
             .collect();
-        let items = match draws_events(plan, &mut dice) {
-            true => Post::Events(Vec::from_iter(
+        let items = if draws_events(plan, &mut dice) {
+            Post::Events(Vec::from_iter(
                 items.into_iter().map(|item| Dated::draw(&mut dice, item)),
-            )),
-            false => Post::Items(items),
+            ))
+        } else {
+            Post::Items(items)
         };
         // Most clients retry, also at another coordinator; some give up.
         for _ in 0..=dice.below(4) {
@@ -164,9 +167,10 @@ async fn post(
         return false;
     };
     world.ledger.lock().attempt_post(items);
-    let limit = match sending.is_whole {
-        true => POST_TIMEOUT,
-        false => sending.pause,
+    let limit = if sending.is_whole {
+        POST_TIMEOUT
+    } else {
+        sending.pause
     };
     let posted = node.run(node.routes.post(sending.path, sending.parts()));
     let posted = timeout(limit, posted).await;
@@ -234,9 +238,10 @@ pub(crate) async fn read(cluster: Arc<SimCluster>, client: usize, plan: &Plan) {
         let planned = next.take().filter(|read: &Read| read.face == face);
         let planned = planned.unwrap_or_else(|| {
             let ledger = world.ledger.lock();
-            match draws_events(plan, &mut dice) {
-                true => habits.plan_usage(&mut dice, &ledger, face, node.number),
-                false => habits.plan(&mut dice, &ledger, face, node.number),
+            if draws_events(plan, &mut dice) {
+                habits.plan_usage(&mut dice, &ledger, face, node.number)
+            } else {
+                habits.plan(&mut dice, &ledger, face, node.number)
             }
         });
         let read = Read {

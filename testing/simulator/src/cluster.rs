@@ -364,9 +364,10 @@ impl SimCluster {
         };
         self.check(face, &running);
         running.life.end();
-        match loses_power {
-            true => self.lose_power(&running.client),
-            false => self.broker.disconnect(&running.client),
+        if loses_power {
+            self.lose_power(&running.client);
+        } else {
+            self.broker.disconnect(&running.client);
         }
         running.supervisor.kill();
         running.coordinator.close();

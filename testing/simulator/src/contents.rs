@@ -147,9 +147,10 @@ fn keys_up_to(store: &DiskReader, last: GroupKind) -> Option<HashSet<(GroupName,
 /// Checks that the counts of a store are the sums of its keys.
 pub(crate) fn check_counts(store: &DiskReader) -> Result<(), String> {
     let recount = recount(store).map_err(|error| error.to_string())?;
-    match recount.differences.is_empty() {
-        true => Ok(()),
-        false => Err(format!("counts differ: {:?}", recount.differences)),
+    if recount.differences.is_empty() {
+        Ok(())
+    } else {
+        Err(format!("counts differ: {:?}", recount.differences))
     }
 }
 

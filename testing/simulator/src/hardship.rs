@@ -170,17 +170,19 @@ pub(crate) async fn befall(cluster: Arc<SimCluster>, plan: &Plan) {
     while !world.is_over() && !drawn.is_empty() {
         world.pause(plan.between_ms).await;
         let hardship = drawn[world.below(drawn.len() as u64) as usize];
-        let (alone, beside) = match hardship.is_alone() {
-            true => (Some(cluster.calm.write().await), None),
-            false => (None, Some(cluster.calm.read().await)),
+        let (alone, beside) = if hardship.is_alone() {
+            (Some(cluster.calm.write().await), None)
+        } else {
+            (None, Some(cluster.calm.read().await))
         };
         if world.is_over() {
             // What was lost last may not be healed yet.
             return;
         }
-        let names = match hardship.is_alone() {
-            true => cluster.names(),
-            false => cluster.names_with_former(),
+        let names = if hardship.is_alone() {
+            cluster.names()
+        } else {
+            cluster.names_with_former()
         };
         let name = &names[world.below(names.len() as u64) as usize];
         let face = world.below(faces as u64) as usize;

@@ -54,9 +54,10 @@ impl Network {
     }
 
     fn way_ms(&self) -> u64 {
-        match self.is_slow.load(Ordering::Relaxed) {
-            true => SLOW_WAY_MS,
-            false => WAY_MS,
+        if self.is_slow.load(Ordering::Relaxed) {
+            SLOW_WAY_MS
+        } else {
+            WAY_MS
         }
     }
 

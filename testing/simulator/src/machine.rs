@@ -152,11 +152,13 @@ impl SimCluster {
             check_counts(&store.reader())?;
             Ok(store)
         });
-        let store = store.inspect_err(|error| match self.is_rotten(name) {
-            true => self
-                .world
-                .tell(format_args!("{name} does not start: {error}")),
-            false => self.world.violated(format_args!("{name}: {error}")),
+        let store = store.inspect_err(|error| {
+            if self.is_rotten(name) {
+                self.world
+                    .tell(format_args!("{name} does not start: {error}"))
+            } else {
+                self.world.violated(format_args!("{name}: {error}"))
+            }
         });
         let (store, counter_name) = (store.ok()?, CounterName::new(name)?);
         let (supervisor, reader) = (Supervisor::default(), store.reader());

@@ -236,9 +236,10 @@ fn simulate(seed: u64, args: &Args) -> Result<Duration, String> {
     if outcome.violation.is_some() {
         let fails = |plan: &Plan| run(plan).is_ok_and(|outcome| outcome.violation.is_some());
         let outcome = run(&plan.shrink(args.shrink, fails))?;
-        let story = match args.story {
-            true => outcome.story,
-            false => shorten(outcome.story),
+        let story = if args.story {
+            outcome.story
+        } else {
+            shorten(outcome.story)
         };
         let violation = outcome.violation.unwrap_or_default();
         return Err(format!(

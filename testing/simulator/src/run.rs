@@ -63,9 +63,10 @@ pub(crate) fn check_broker() -> Result<(), String> {
             Ok(differences)
         })
         .map_err(|error: lapin::Error| error.to_string())?;
-    match differences.is_empty() {
-        true => Ok(()),
-        false => Err(differences.join("\n")),
+    if differences.is_empty() {
+        Ok(())
+    } else {
+        Err(differences.join("\n"))
     }
 }
 
@@ -164,9 +165,10 @@ async fn check_end(cluster: &Arc<SimCluster>, plan: &Plan) {
     let check = async |modelled| {
         settle(cluster, async || {
             is_settled(cluster, asked).await?;
-            match plan.has_events {
-                true => usage::is_settled(cluster, modelled).await,
-                false => Ok(()),
+            if plan.has_events {
+                usage::is_settled(cluster, modelled).await
+            } else {
+                Ok(())
             }
         })
         .await;

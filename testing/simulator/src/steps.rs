@@ -194,17 +194,19 @@ impl SimCluster {
         let is_unmarked = || self.witnessed.lock().unmarked.contains(&name);
         match step {
             Step::CreatesQueue(queue) if queue == format!("headcount.items.0.{name}") => {
-                match committed.complete() {
-                    true => Err("it creates its queue before it has committed the loss".to_owned()),
-                    false => Ok(()),
+                if committed.complete() {
+                    Err("it creates its queue before it has committed the loss".to_owned())
+                } else {
+                    Ok(())
                 }
             }
             Step::CreatesExchange(marker) if marker == format!("headcount.started.{name}") => {
                 let claims_history = committed.complete() && !committed.position().is_empty();
                 let adopts = self.witnessed.lock().adopters.contains(&name);
-                match claims_history && !is_unmarked() && !adopts {
-                    true => Err("it starts at another broker and is still complete".to_owned()),
-                    false => Ok(()),
+                if claims_history && !is_unmarked() && !adopts {
+                    Err("it starts at another broker and is still complete".to_owned())
+                } else {
+                    Ok(())
                 }
             }
             Step::Acknowledges(message) => {
@@ -218,22 +220,25 @@ impl SimCluster {
                 let Ok(applied) = committed.position().get((id.partition, id.epoch)) else {
                     return Ok(());
                 };
-                match applied.is_some_and(|applied| applied.sequences.contains(id.sequence)) {
-                    true => Ok(()),
-                    false => Err(format!("{id:?} is acknowledged and not committed")),
+                if applied.is_some_and(|applied| applied.sequences.contains(id.sequence)) {
+                    Ok(())
+                } else {
+                    Err(format!("{id:?} is acknowledged and not committed"))
                 }
             }
             Step::Consumes { queue } if queue.starts_with("headcount.items.") => {
                 let is_marked = node.has_exchange(&format!("headcount.started.{name}"));
-                match is_marked || is_unmarked() {
-                    true => Ok(()),
-                    false => Err("it consumes and is not marked as started".to_owned()),
+                if is_marked || is_unmarked() {
+                    Ok(())
+                } else {
+                    Err("it consumes and is not marked as started".to_owned())
                 }
             }
             Step::DeletesExchange(marker) if marker == format!("headcount.lost.{name}") => {
-                match committed.complete() {
-                    true => Err("a loss is forgotten before it is committed".to_owned()),
-                    false => Ok(()),
+                if committed.complete() {
+                    Err("a loss is forgotten before it is committed".to_owned())
+                } else {
+                    Ok(())
                 }
             }
             _ => Ok(()),
@@ -269,9 +274,10 @@ impl SimCluster {
         let is_first_start = status.epochs == 0 && !witnessed.consumers.contains(name);
         let mut accepted = self.published.accepted(name, process.number).into_iter();
         // Each acceptance is a reason once.
-        match has_caught_up || is_first_start || accepted.any(|it| witnessed.repaired.insert(it)) {
-            true => Ok(()),
-            false => Err("it has become complete without a reason".to_owned()),
+        if has_caught_up || is_first_start || accepted.any(|it| witnessed.repaired.insert(it)) {
+            Ok(())
+        } else {
+            Err("it has become complete without a reason".to_owned())
         }
     }
 

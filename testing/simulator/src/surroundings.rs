@@ -95,9 +95,10 @@ pub(crate) async fn set_node_apart(cluster: &SimCluster) {
     }
     let host = &cluster.hosts[world.below(cluster.hosts.len() as u64) as usize];
     let is_empty = world.happens(50);
-    let node = match is_empty {
-        true => empty_node(cluster),
-        false => imported_node(cluster),
+    let node = if is_empty {
+        empty_node(cluster)
+    } else {
+        imported_node(cluster)
     };
     if !is_empty && world.happens(30) {
         forget_newest(cluster, &node);
@@ -224,9 +225,10 @@ pub(crate) async fn pause_process(cluster: &SimCluster, name: &str, face: usize)
     let coordinator = cluster
         .coordinator(face)
         .map(|it| (it.client, it.supervisor));
-    let chosen = match world.happens(50) {
-        true => counter,
-        false => coordinator,
+    let chosen = if world.happens(50) {
+        counter
+    } else {
+        coordinator
     };
     let Some((client, supervisor)) = chosen else {
         return;
@@ -250,9 +252,10 @@ pub(crate) async fn cut_link(cluster: &SimCluster, name: &str, face: usize) {
     let other = names.into_iter().find(|other| other != name);
     let other = other.filter(|_| world.happens(50));
     let other = other.unwrap_or_else(|| coordinator_name(face));
-    let (from, to) = match world.happens(50) {
-        true => (other.as_str(), name),
-        false => (name, other.as_str()),
+    let (from, to) = if world.happens(50) {
+        (other.as_str(), name)
+    } else {
+        (name, other.as_str())
     };
     world.tell(format_args!("messages from {from} to {to} are lost"));
     cluster.network.cut(from, to);
@@ -275,9 +278,10 @@ pub(crate) async fn slow_down(cluster: &SimCluster) {
 fn client(cluster: &SimCluster, name: &str, face: usize) -> String {
     let counter = cluster.process(name).map(|process| process.client);
     let coordinator = cluster.coordinator(face).map(|running| running.client);
-    let chosen = match cluster.world.happens(50) {
-        true => counter,
-        false => coordinator,
+    let chosen = if cluster.world.happens(50) {
+        counter
+    } else {
+        coordinator
     };
     chosen.unwrap_or_default()
 }

@@ -158,9 +158,10 @@ impl Broker {
     pub fn new_vhost(&self) -> Vhost {
         static NUMBER: AtomicU32 = AtomicU32::new(1);
         let name = format!("v{}", NUMBER.fetch_add(1, Ordering::SeqCst));
-        let vhost = match SHARED.get().is_some_and(|it| std::ptr::eq(&**it, self)) {
-            true => Vhost::temporary(&name),
-            false => Vhost::named(&name),
+        let vhost = if SHARED.get().is_some_and(|it| std::ptr::eq(&**it, self)) {
+            Vhost::temporary(&name)
+        } else {
+            Vhost::named(&name)
         };
         vhost.create(self.node(0));
         vhost

@@ -288,13 +288,14 @@ impl BrokerNode {
         let mut command = command(program, &self.name, &self.inside);
         command.args(["--quiet", "--node", &self.name]).args(args);
         let ran = process::run(&mut command, "");
-        match ran.status.success() {
-            true => Ok(ran.stdout),
-            false => Err(format!(
+        if ran.status.success() {
+            Ok(ran.stdout)
+        } else {
+            Err(format!(
                 "{program} {args:?} on {}: {ran:?}\n{}",
                 self.name,
                 self.log()
-            )),
+            ))
         }
     }
 
@@ -363,9 +364,10 @@ impl BrokerNode {
         // This is what the resource's monitor does. The memory monitor does not run where it cannot
         // determine the memory of the machine.
         let alarm = format!("{{{{resource_limit, {resource}, '{}'}}, []}}", self.name);
-        self.eval(&match on {
-            true => format!("rabbit_alarm:set_alarm({alarm})"),
-            false => format!("rabbit_alarm:clear_alarm(element(1, {alarm}))"),
+        self.eval(&if on {
+            format!("rabbit_alarm:set_alarm({alarm})")
+        } else {
+            format!("rabbit_alarm:clear_alarm(element(1, {alarm}))")
         });
         until_blocking("the alarm", || {
             let alarms = self.eval("rabbit_alarm:get_alarms()");

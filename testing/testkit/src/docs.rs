@@ -68,8 +68,9 @@ pub fn try_run(command: &str) -> Result<Ran, String> {
     let dir = program.parent().expect("a directory").display();
     let script = format!("PATH={dir}:$PATH; {command}");
     let ran = process::run(process::command("sh").args(["-ec", &script]), "");
-    match ran.status.success() {
-        true => Ok(ran),
-        false => Err(format!("{}{}", ran.stdout, ran.stderr)),
+    if ran.status.success() {
+        Ok(ran)
+    } else {
+        Err(format!("{}{}", ran.stdout, ran.stderr))
     }
 }

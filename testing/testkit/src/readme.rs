@@ -22,9 +22,10 @@ pub fn assert_answers(url: &str, alone: bool) {
         };
         let command = pair[0].replace("http://localhost:3000", url) + " --silent";
         let answer = process::run(process::command("sh").args(["-c", &command]), "").stdout;
-        let expected = match alone {
-            true => expected.to_owned(),
-            false => expected.replace("\"new\":1,", ""),
+        let expected = if alone {
+            expected.to_owned()
+        } else {
+            expected.replace("\"new\":1,", "")
         };
         // Tokens differ between incarnations.
         let shape = |text: &str| match text.split_once("\"token\":\"") {

@@ -209,9 +209,10 @@ async fn carry(
     orphan: u64,
 ) {
     let refuses = faults.borrow().refuses;
-    let server = match refuses {
-        true => None,
-        false => TcpStream::connect(upstream).await.ok(),
+    let server = if refuses {
+        None
+    } else {
+        TcpStream::connect(upstream).await.ok()
     };
     let Some(mut server) = server else {
         let _ = client.set_zero_linger();

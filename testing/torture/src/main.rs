@@ -76,9 +76,10 @@ fn main() -> ExitCode {
         let kept = evidence::keep(&args.state, &history, &text);
         println!("The logs of this run are kept in {}.", kept.display());
     }
-    match analysis.holds() {
-        true => ExitCode::SUCCESS,
-        false => ExitCode::FAILURE,
+    if analysis.holds() {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
     }
 }
 

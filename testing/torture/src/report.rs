@@ -113,9 +113,10 @@ fn recovery(analysis: &Analysis) -> String {
 
 /// A number of items that were found by comparing all nodes at the end.
 fn compared(analysis: &Analysis, items: u64) -> String {
-    match items == 0 && analysis.verified.is_none() {
-        true => "unknown: the nodes were not all compared".to_owned(),
-        false => items.to_string(),
+    if items == 0 && analysis.verified.is_none() {
+        "unknown: the nodes were not all compared".to_owned()
+    } else {
+        items.to_string()
     }
 }
 

@@ -106,9 +106,10 @@ impl Prometheus {
         wait::until(&format!("the alerts {alerts:?}"), async || {
             let firing = self.firing().await?;
             let is_firing = |alert: &&str| firing.iter().any(|name| name == alert);
-            match alerts.iter().all(is_firing) {
-                true => Ok(()),
-                false => Err(format!("{firing:?}")),
+            if alerts.iter().all(is_firing) {
+                Ok(())
+            } else {
+                Err(format!("{firing:?}"))
             }
         })
         .await;

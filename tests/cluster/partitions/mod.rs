@@ -117,9 +117,10 @@ async fn any_counter_may_be_away() {
             let timeout_ms = if has_majority { 30_000 } else { 500 };
             let options = format!("consistency=strong&timeout_ms={timeout_ms}");
             let strong = post_and_count(&mut cluster, first + 100, &options).await;
-            match has_majority {
-                true => assert_eq!(strong.json["count"], first + 200, "{}", strong.text),
-                false => assert_eq!(strong.status, 503, "{}", strong.text),
+            if has_majority {
+                assert_eq!(strong.json["count"], first + 200, "{}", strong.text);
+            } else {
+                assert_eq!(strong.status, 503, "{}", strong.text);
             }
             let posted = cluster.post_surely(0, &items("asd", first, 200)).await;
             let options = format!("after={}", posted.json["token"].as_str().expect("a token"));
@@ -324,9 +325,10 @@ async fn a_change_with_a_wrong_name_can_be_corrected() {
     coordinator.restart();
     wait::until("the reason in the log", async || {
         let log = coordinator.log();
-        match log.contains("no counter has started with the last change") {
-            true => Ok(()),
-            false => Err(log),
+        if log.contains("no counter has started with the last change") {
+            Ok(())
+        } else {
+            Err(log)
         }
     })
     .await;

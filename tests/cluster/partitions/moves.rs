@@ -46,9 +46,10 @@ pub async fn settles(cluster: &mut Cluster, before: &mut Vec<String>, names: &[&
                     .any(|name| listed.starts_with(&format!("{name}-")));
                 is_named && replica["state"] == "complete"
             };
-            match listed.len() == 8 && listed.iter().all(is_right) {
-                true => Ok(()),
-                false => Err(format!("{listed:?}")),
+            if listed.len() == 8 && listed.iter().all(is_right) {
+                Ok(())
+            } else {
+                Err(format!("{listed:?}"))
             }
         })
         .await;
@@ -192,9 +193,10 @@ async fn counters_join_and_leave_under_load() {
     fs::create_dir(&ended).expect("made");
     member.process.restart();
     wait::until("the rest of a replica that ended", async || {
-        match ended.exists() {
-            true => Err("it is still there"),
-            false => Ok(()),
+        if ended.exists() {
+            Err("it is still there")
+        } else {
+            Ok(())
         }
     })
     .await;

@@ -74,9 +74,10 @@ async fn told(cluster: &mut Cluster, name: &str, members: usize, nodes: u64, war
             [] => counter.get("warning").is_none(),
             parts => parts.iter().all(|part| text.contains(part)),
         };
-        match seen == Some(members) && counter["broker_nodes"] == json!(nodes) && warned {
-            true => Ok(()),
-            false => Err(counter.clone()),
+        if seen == Some(members) && counter["broker_nodes"] == json!(nodes) && warned {
+            Ok(())
+        } else {
+            Err(counter.clone())
         }
     })
     .await;

@@ -105,9 +105,10 @@ async fn warns_of(cluster: &mut Cluster, setting: &str) {
     wait::until("a warning of the policy", async || {
         let counters = cluster.counters(0).await?;
         let warning = counters["c1"]["warning"].as_str().unwrap_or_default();
-        match warning.contains(&format!("a policy sets {setting} for")) {
-            true => Ok(()),
-            false => Err(counters["c1"].clone()),
+        if warning.contains(&format!("a policy sets {setting} for")) {
+            Ok(())
+        } else {
+            Err(counters["c1"].clone())
         }
     })
     .await;
@@ -135,9 +136,10 @@ async fn the_management_api_tells_where_queues_are_kept() {
         let counter = &counters["c1"];
         let members = &counter["queue_members"];
         let known = members == &serde_json::json!([node]) && counter["broker_nodes"] == 1;
-        match known && counter.get("warning").is_none() {
-            true => Ok(()),
-            false => Err(counter.clone()),
+        if known && counter.get("warning").is_none() {
+            Ok(())
+        } else {
+            Err(counter.clone())
         }
     })
     .await;
@@ -153,9 +155,10 @@ async fn the_management_api_tells_where_queues_are_kept() {
     }
     wait::until("a log that tells of the refused password", async || {
         let log = cluster.coordinator(1).process.log();
-        match log.contains("refuses the user") {
-            true => Ok(()),
-            false => Err("not told"),
+        if log.contains("refuses the user") {
+            Ok(())
+        } else {
+            Err("not told")
         }
     })
     .await;

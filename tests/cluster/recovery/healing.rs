@@ -93,9 +93,10 @@ async fn a_removed_counter_stays_removed() {
     cluster.counter("c4").process.terminate();
     wait::until("a counter that may be removed", async || {
         let ran = crate::node::run(&["remove-counter", "c4", "--amqp-url", &url, "--yes"]);
-        match ran.status.success() {
-            true => Ok(()),
-            false => Err(ran.stderr),
+        if ran.status.success() {
+            Ok(())
+        } else {
+            Err(ran.stderr)
         }
     })
     .await;
@@ -103,9 +104,10 @@ async fn a_removed_counter_stays_removed() {
         "a coordinator that does not query c4 any more",
         async || {
             let counters = cluster.get(0, "/counters").await.text;
-            match counters.contains("\"c4\"") {
-                true => Err(counters),
-                false => Ok(()),
+            if counters.contains("\"c4\"") {
+                Err(counters)
+            } else {
+                Ok(())
             }
         },
     )

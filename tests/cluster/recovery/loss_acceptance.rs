@@ -141,9 +141,10 @@ async fn the_last_batch_of_a_coordinator_that_is_gone_is_lost_after_a_while() {
     wait::until("a batch that is lost", async || {
         tokio::time::sleep(PAUSE).await;
         let plan = desk(&mut cluster).plan().await.expect("a plan");
-        match plan.not_lost.is_empty() && !plan.missing.is_empty() {
-            true => Ok(()),
-            false => Err(format!("{plan:?}")),
+        if plan.not_lost.is_empty() && !plan.missing.is_empty() {
+            Ok(())
+        } else {
+            Err(format!("{plan:?}"))
         }
     })
     .await;

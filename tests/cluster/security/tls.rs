@@ -34,9 +34,10 @@ async fn a_broker_behind_tls_is_trusted_by_the_given_certificate_only() {
     cluster.start_counter("c4", &[]);
     wait::until("a broker that is not trusted", async || {
         let log = cluster.counter("c4").process.log();
-        match log.contains("UnknownIssuer") {
-            true => Ok(()),
-            false => Err(log),
+        if log.contains("UnknownIssuer") {
+            Ok(())
+        } else {
+            Err(log)
         }
     })
     .await;

@@ -22,15 +22,14 @@ fn bench(url: &str, flags: &[&str]) -> Ran {
 fn report(ran: &Ran) -> Value {
     assert_eq!(ran.status.code(), Some(0), "{}{}", ran.stdout, ran.stderr);
     // The program has the profile of the tests.
-    match cfg!(debug_assertions) {
-        true => {
-            let told: Value = serde_json::from_str(&ran.stderr).expect("one line of JSON");
-            assert!(
-                told["warning"].to_string().contains("unoptimized"),
-                "{told}"
-            );
-        }
-        false => assert_eq!(ran.stderr, ""),
+    if cfg!(debug_assertions) {
+        let told: Value = serde_json::from_str(&ran.stderr).expect("one line of JSON");
+        assert!(
+            told["warning"].to_string().contains("unoptimized"),
+            "{told}"
+        );
+    } else {
+        assert_eq!(ran.stderr, "");
     }
     assert_eq!(ran.stdout.lines().count(), 1, "{}", ran.stdout);
     let report: Value = serde_json::from_str(&ran.stdout).expect("JSON");

@@ -289,9 +289,12 @@ fn a_key_that_may_only_delete_erases_its_tenants_by_name() {
 
 #[test]
 fn a_cluster_says_first_that_a_name_cannot_come_back() {
-    let fake = server(|(line, _), _| match line.starts_with("GET") {
-        true => ok(&json!({"counts": [{"tenant": "a", "count": 7}], "exact": true})),
-        false => ok(&json!({"tenant": "a", "erased": false, "can_reopen": false})),
+    let fake = server(|(line, _), _| {
+        if line.starts_with("GET") {
+            ok(&json!({"counts": [{"tenant": "a", "count": 7}], "exact": true}))
+        } else {
+            ok(&json!({"tenant": "a", "erased": false, "can_reopen": false}))
+        }
     });
     let user = User::of(&fake.url);
     let asked = user.fails("erase a", "Type yes").stderr;

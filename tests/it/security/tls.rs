@@ -46,9 +46,10 @@ async fn a_certificate_is_replaced_without_a_restart() {
     fs::write(certificate.path(), "nonsense").expect("written");
     wait::until("the fault in the log", async || {
         let log = node.log();
-        match log.contains("certificate not reloaded") {
-            true => Ok(()),
-            false => Err(log),
+        if log.contains("certificate not reloaded") {
+            Ok(())
+        } else {
+            Err(log)
         }
     })
     .await;

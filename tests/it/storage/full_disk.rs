@@ -172,9 +172,10 @@ impl Small {
 
     /// Restarts after `kill -9` or a clean stop, each without free space.
     fn restart(&mut self, is_killed: bool) {
-        match is_killed {
-            true => self.node.kill(),
-            false => assert_eq!(self.node.terminate().code(), Some(0)),
+        if is_killed {
+            self.node.kill();
+        } else {
+            assert_eq!(self.node.terminate().code(), Some(0));
         }
         self.disk.fill();
         self.node = Node::start_in(&self.disk.path().join("data"), &self.flags);

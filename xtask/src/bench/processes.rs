@@ -89,8 +89,9 @@ pub fn until<T>(
 /// # Errors
 /// `stop` is set.
 pub fn check(stop: &AtomicBool) -> Result<(), String> {
-    match stop.load(Ordering::Relaxed) {
-        true => Err("stopped".to_owned()),
-        false => Ok(()),
+    if stop.load(Ordering::Relaxed) {
+        Err("stopped".to_owned())
+    } else {
+        Ok(())
     }
 }

@@ -69,9 +69,10 @@ impl Summary {
     /// The median, with the range if its ends read differently.
     pub fn written(self, median: impl Fn(f64) -> String, end: impl Fn(f64) -> String) -> String {
         let (median, min, max) = (median(self.median), end(self.min), end(self.max));
-        match min == max {
-            true => median,
-            false => format!("{median} ({min}–{max})"),
+        if min == max {
+            median
+        } else {
+            format!("{median} ({min}–{max})")
         }
     }
 }

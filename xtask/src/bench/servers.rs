@@ -121,13 +121,14 @@ impl Server {
         let (data, port) = (dir.join("data"), ports::free_port());
         create(&data)?;
         let is_valkey = name == "valkey";
-        let (program, args, compaction) = match is_valkey {
-            true => (
+        let (program, args, compaction) = if is_valkey {
+            (
                 "valkey-server",
                 VALKEY,
                 ("bgrewriteaof", "aof_rewrite_in_progress:0"),
-            ),
-            false => ("kvrocks", KVROCKS, ("compact", "is_compacting:no")),
+            )
+        } else {
+            ("kvrocks", KVROCKS, ("compact", "is_compacting:no"))
         };
         let mut command = Command::new(tools.installed.join(program));
         command.args(["--port", &port.to_string(), "--dir"]);
@@ -184,8 +185,9 @@ fn ask(tools: &Tools, port: u16, command: &str) -> Result<String, String> {
     let mut client = Command::new(tools.installed.join("valkey-cli"));
     client.args(["-e", "-p", &port.to_string(), command]);
     let ran = process::run(&mut client, "");
-    match ran.status.success() {
-        true => Ok(ran.stdout),
-        false => Err(format!("{command}: {}{}", ran.stdout, ran.stderr)),
+    if ran.status.success() {
+        Ok(ran.stdout)
+    } else {
+        Err(format!("{command}: {}{}", ran.stdout, ran.stderr))
     }
 }

@@ -76,9 +76,10 @@ fn cell(of: &str, found: Summary, spread: bool) -> String {
     let (scale, unit) = unit(of, found.median);
     let number = |value: f64| digits(value / scale);
     let with_unit = |value| format!("{}{unit}", number(value));
-    match spread {
-        true => found.written(with_unit, number),
-        false => with_unit(found.median),
+    if spread {
+        found.written(with_unit, number)
+    } else {
+        with_unit(found.median)
     }
 }
 

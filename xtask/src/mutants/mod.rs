@@ -60,13 +60,14 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
     }
     let alive = all.iter().filter(|it| !matches!(it.fate, Fate::Killed(_)));
     let alive: Vec<&str> = alive.map(|it| it.mutant.name.as_str()).collect();
-    match alive.is_empty() {
-        true => Ok(()),
-        false => Err(format!(
+    if alive.is_empty() {
+        Ok(())
+    } else {
+        Err(format!(
             "not found: {}; write a test that finds each, or remove those that change nothing that \
              anybody can observe",
             alive.join(", ")
-        )),
+        ))
     }
 }
 

@@ -66,9 +66,10 @@ impl Client {
         let route = Route::meters(tenant)?;
         let answer = self.read(&route.target, Query::new()).await?;
         let Meters { meters } = decode(&answer)?;
-        match answer["exact"] == true && answer["truncated"] != true {
-            true => Ok(meters),
-            false => Err(ReadError::Inexact(meters)),
+        if answer["exact"] == true && answer["truncated"] != true {
+            Ok(meters)
+        } else {
+            Err(ReadError::Inexact(meters))
         }
     }
 
@@ -228,9 +229,10 @@ impl MeterPages {
             if self.cursor.is_none() {
                 self.warnings.clone_from(&page.warnings);
             }
-            let mut open = match page.exact {
-                true => self.open.take(),
-                false => self.open.clone(),
+            let mut open = if page.exact {
+                self.open.take()
+            } else {
+                self.open.clone()
             };
             if let (Some(open), Some((_, groups))) = (&mut open, page.continued) {
                 open.groups.extend(groups);

@@ -56,9 +56,10 @@ impl Client {
     /// [`ReadError`].
     pub async fn count(&self, tenant: &str) -> Result<u64, ReadError<u64>> {
         let route = Route::count(tenant)?;
-        let count: Decode<u64> = match route.is_by_query {
-            true => |it| decode(&it["counts"][0]["count"]),
-            false => |it| decode(&it["count"]),
+        let count: Decode<u64> = if route.is_by_query {
+            |it| decode(&it["counts"][0]["count"])
+        } else {
+            |it| decode(&it["count"])
         };
         exact(&self.read(&route.target, Query::new()).await?, count)
     }
@@ -83,9 +84,10 @@ impl Client {
             is_exact &= answer["exact"] == true;
             counts.extend(decode::<Vec<Count>>(&answer["counts"])?);
         }
-        match is_exact {
-            true => Ok(counts),
-            false => Err(ReadError::Inexact(counts)),
+        if is_exact {
+            Ok(counts)
+        } else {
+            Err(ReadError::Inexact(counts))
         }
     }
 
@@ -229,9 +231,10 @@ impl Client {
             query.retain(|(name, _)| *name != "consistency");
             query.push(("consistency", "strong".to_owned()));
         }
-        let timeout = match has(&query, "from") || has(&query, "order") {
-            true => transport.options.timeout.saturating_add(SCAN_TIMEOUT),
-            false => transport.options.timeout,
+        let timeout = if has(&query, "from") || has(&query, "order") {
+            transport.options.timeout.saturating_add(SCAN_TIMEOUT)
+        } else {
+            transport.options.timeout
         };
         let mut answer = Value::Null;
         for _ in &transport.nodes {
@@ -320,8 +323,9 @@ pub(super) fn decode<T: DeserializeOwned>(answer: &Value) -> Result<T, ClientErr
 }
 
 pub(super) fn exact<T>(answer: &Value, decode: Decode<T>) -> Result<T, ReadError<T>> {
-    match answer["exact"] == true {
-        true => Ok(decode(answer)?),
-        false => Err(ReadError::Inexact(decode(answer)?)),
+    if answer["exact"] == true {
+        Ok(decode(answer)?)
+    } else {
+        Err(ReadError::Inexact(decode(answer)?))
     }
 }

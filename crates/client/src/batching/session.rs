@@ -21,9 +21,10 @@ pub(super) struct Held(Vec<String>);
 
 impl Held {
     pub(super) fn add_to(&self, request: RequestBuilder) -> RequestBuilder {
-        match self.0.is_empty() {
-            true => request,
-            false => request.header("Headcount-After", self.0.join(",")),
+        if self.0.is_empty() {
+            request
+        } else {
+            request.header("Headcount-After", self.0.join(","))
         }
     }
 }

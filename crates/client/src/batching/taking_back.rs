@@ -83,9 +83,10 @@ impl Client {
                 .map(|id| Entry::Item(Item::new(tenant, id, None))),
         );
         let failures = deliver(&self.queue.transport, action, &items).await;
-        match failures.is_empty() {
-            true => Ok(()),
-            false => Err(DeliveryError(failures.into())),
+        if failures.is_empty() {
+            Ok(())
+        } else {
+            Err(DeliveryError(failures.into()))
         }
     }
 

@@ -71,9 +71,10 @@ impl Witnesses {
     /// must be up to date.
     async fn harmed_by(&self, restored: &dyn Peer) -> Result<MergeHarm, String> {
         for live in &self.counters {
-            let found = match self.are_complete {
-                true => MergeHarm::of_up_to_date(restored, &**live, self.are_of_its_service).await,
-                false => MergeHarm::of(restored, &**live).await,
+            let found = if self.are_complete {
+                MergeHarm::of_up_to_date(restored, &**live, self.are_of_its_service).await
+            } else {
+                MergeHarm::of(restored, &**live).await
             };
             let found = found.map_err(failed(&**live))?;
             // Other replicas would show the same items once more.

@@ -53,9 +53,10 @@ pub async fn follow_changes(
         }
         let Some(parts) = next.take() else { continue };
         let each = || nodes.iter().zip(parts.iter());
-        let when = match each().all(|(node, part)| node.is_ready_for(&part.counters())) {
-            true => Rename::Now,
-            false => Rename::IfNeeded,
+        let when = if each().all(|(node, part)| node.is_ready_for(&part.counters())) {
+            Rename::Now
+        } else {
+            Rename::IfNeeded
         };
         each().for_each(|(node, part)| node.rename(part.named(), when));
         next = (when != Rename::Now).then_some(parts);

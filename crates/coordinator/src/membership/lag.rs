@@ -60,9 +60,10 @@ impl LagClock {
     /// Returns a change if the counter, which is `lag_ms` behind, has fallen behind or caught up
     /// since the last call.
     pub(crate) fn change(&mut self, lag_ms: u64) -> Option<LagChange> {
-        let (is_behind, change) = match self.is_behind {
-            false => (lag_ms >= BEHIND_MS, LagChange::FellBehind),
-            true => (lag_ms >= CAUGHT_UP_MS, LagChange::CaughtUp),
+        let (is_behind, change) = if self.is_behind {
+            (lag_ms >= CAUGHT_UP_MS, LagChange::CaughtUp)
+        } else {
+            (lag_ms >= BEHIND_MS, LagChange::FellBehind)
         };
         let has_changed = std::mem::replace(&mut self.is_behind, is_behind) != is_behind;
         has_changed.then_some(change)

@@ -212,11 +212,10 @@ impl Reader {
         let timed = Q::IS_LISTING.then_some(&self.listing_time);
         let left = || deadline.saturating_duration_since(Instant::now());
         let delay = timed.map_or(HEDGE_DELAY, |last| last.hedge_delay(left()));
-        let gathered = match Q::WORK_TIME_MAX.is_zero() {
-            true => self.hedged_query(&members, delay, deadline, ask).await,
-            false => {
-                Box::pin(self.scan(&members, query, &requirement, floor.as_deref(), deadline)).await
-            }
+        let gathered = if Q::WORK_TIME_MAX.is_zero() {
+            self.hedged_query(&members, delay, deadline, ask).await
+        } else {
+            Box::pin(self.scan(&members, query, &requirement, floor.as_deref(), deadline)).await
         };
         timed.inspect(|last| last.note(now.elapsed()));
         let selection = match gathered {

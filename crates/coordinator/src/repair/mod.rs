@@ -254,9 +254,10 @@ impl Coordinator {
     /// Why a batch that no counter holds may still arrive, if it is the last one of its epoch.
     /// `confirmed` is the last confirmed sequence of this coordinator.
     fn may_come(&self, id: BatchId, confirmed: Sequence) -> Option<MayCome> {
-        match id.epoch == self.inner.writer.epoch {
-            true => (id.sequence > confirmed).then_some(MayCome::InFlightHere),
-            false => self.inner.members.neighbours.lock().may_come(id.epoch),
+        if id.epoch == self.inner.writer.epoch {
+            (id.sequence > confirmed).then_some(MayCome::InFlightHere)
+        } else {
+            self.inner.members.neighbours.lock().may_come(id.epoch)
         }
     }
 
@@ -339,9 +340,10 @@ impl Coordinator {
                 sequence: loss.last,
             };
             // Own batches were confirmed when the plan was made.
-            let why = match planned.lasts.contains(&last) {
-                true => self.may_come(last, Sequence::MAX),
-                false => None,
+            let why = if planned.lasts.contains(&last) {
+                self.may_come(last, Sequence::MAX)
+            } else {
+                None
             };
             if let Some(why) = why {
                 return Err(AcceptLossError::MayCome {

@@ -201,9 +201,10 @@ impl Writer {
 
     /// The admission of posts, unless this coordinator must stop.
     pub(crate) fn admission(&self) -> Result<&Arc<Mutex<Admission>>, WriteError> {
-        match self.shutdown.is_fatal() {
-            true => Err(WriteError::Closed),
-            false => Ok(&self.admission),
+        if self.shutdown.is_fatal() {
+            Err(WriteError::Closed)
+        } else {
+            Ok(&self.admission)
         }
     }
 

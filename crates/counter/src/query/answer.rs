@@ -131,16 +131,18 @@ impl<R: StoreReader> LocalCounter<R> {
                 let (committed, requirement) = (self.reader.committed(), &*wanted.requirement);
                 if !wanted.may_be_cold(&committed) {
                     let coverage = self.coverage_of(&committed, requirement);
-                    let covers = match requirement.barriers.is_empty() {
-                        true => coverage.is_full(),
-                        false => coverage.barriers,
+                    let covers = if requirement.barriers.is_empty() {
+                        coverage.is_full()
+                    } else {
+                        coverage.barriers
                     };
-                    return Ok(match covers || Instant::now() >= wanted.deadline {
-                        true => Ok(Answer {
+                    return Ok(if covers || Instant::now() >= wanted.deadline {
+                        Ok(Answer {
                             coverage,
                             value: value(&committed),
-                        }),
-                        false => Err(self.lack(&committed, requirement)),
+                        })
+                    } else {
+                        Err(self.lack(&committed, requirement))
                     });
                 }
             }
@@ -162,9 +164,10 @@ impl<R: StoreReader> LocalCounter<R> {
                 .live()
                 .missing(&requirement.batches, partition)
         };
-        match committed.complete() {
-            true => committed.partitioning().all().find_map(missing),
-            false => None,
+        if committed.complete() {
+            committed.partitioning().all().find_map(missing)
+        } else {
+            None
         }
         .map_or(Lack::Completeness, Lack::Batch)
     }

@@ -232,9 +232,10 @@ impl Watching {
         let pending_ms = pending.unwrap_or_default().as_millis() as u64;
         let stats = self.stats();
         let is_recent = |at: Instant| at.elapsed() < LAG_VALID;
-        match stats.applied_at.is_some_and(is_recent) {
-            true => stats.lag_ms.max(pending_ms),
-            false => pending_ms,
+        if stats.applied_at.is_some_and(is_recent) {
+            stats.lag_ms.max(pending_ms)
+        } else {
+            pending_ms
         }
     }
 

@@ -88,9 +88,10 @@ impl Waiters {
     /// Acquires a permit for a query that waits, for barriers if it is `proving`. Returns `None` if
     /// the limit is reached.
     pub(crate) fn enter(&self, proving: bool) -> Option<WaitPermit<'_>> {
-        let (taken, places_max) = match proving {
-            true => (&self.proving, PROVING_MAX),
-            false => (&self.waiting, WAITING_MAX),
+        let (taken, places_max) = if proving {
+            (&self.proving, PROVING_MAX)
+        } else {
+            (&self.waiting, WAITING_MAX)
         };
         let one_more = |number: usize| (number < places_max).then_some(number + 1);
         taken

@@ -356,9 +356,10 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
 
     /// Logs what keeps this counter from being complete, when that changes.
     fn report(&mut self, complete: bool, unfillable: &Requirement) {
-        match complete {
-            true => self.own.set_catch_up(None),
-            false => self.tell_waiting("waits for a complete counter"),
+        if complete {
+            self.own.set_catch_up(None);
+        } else {
+            self.tell_waiting("waits for a complete counter");
         }
         let state = (complete, unfillable.count());
         self.unfillable.set(unfillable.count() as f64);

@@ -169,13 +169,14 @@ impl<R: StoreReader> Backups<R> {
             cold: ColdEpochs::Digest,
             ..ReadRequirement::default()
         };
-        match self.counter.coverage(&all).await?.has_batches() {
-            true => Ok(()),
-            false => Err(BackupRefused::NotComplete(format!(
+        if self.counter.coverage(&all).await?.has_batches() {
+            Ok(())
+        } else {
+            Err(BackupRefused::NotComplete(format!(
                 "the counter {} lacks batches that others have, and gets them soon; run the \
                  command again",
                 self.counter.name()
-            ))),
+            )))
         }
     }
 

@@ -99,9 +99,10 @@ impl<R: StoreReader> Handover<R> {
             let peer = peers.iter().find(|peer| peer.name() == name.as_str());
             let unknown = || silent(QueryError::Unreachable("it was not discovered".into()));
             let has_all = self.has_all(&**peer.ok_or_else(unknown)?, &position).await;
-            match has_all.map_err(silent)? {
-                true => Ok(()),
-                false => Err(NotHandedOver::Lacks(name.clone())),
+            if has_all.map_err(silent)? {
+                Ok(())
+            } else {
+                Err(NotHandedOver::Lacks(name.clone()))
             }
         });
         join_all(asked).await.into_iter().collect()

@@ -81,9 +81,10 @@ impl MergeHarm {
     /// Records that `harm` affects `keys` keys of `tenant`.
     pub fn add(&mut self, harm: Harm, tenant: TenantName, keys: u64) {
         let tally = self.harms.entry(harm).or_default();
-        match tally.named.len() < NAMED_MAX || tally.named.contains_key(&tenant) {
-            true => *tally.named.entry(tenant).or_default() += keys,
-            false => tally.others += keys,
+        if tally.named.len() < NAMED_MAX || tally.named.contains_key(&tenant) {
+            *tally.named.entry(tenant).or_default() += keys
+        } else {
+            tally.others += keys
         }
     }
 
@@ -277,9 +278,10 @@ impl MergeHarm {
                 held.add(version, |_, _, sign| is_displaced |= sign < 0);
             }
             if is_displaced && !live.erased.contains(id.0.as_str()) {
-                let harm = match versions.is_void() {
-                    true => Harm::VoidsReadings,
-                    false => Harm::CorrectsReadings,
+                let harm = if versions.is_void() {
+                    Harm::VoidsReadings
+                } else {
+                    Harm::CorrectsReadings
                 };
                 found.add(harm, id.0, 1);
             }

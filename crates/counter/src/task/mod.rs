@@ -359,9 +359,10 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
             let commits = self.store.reader().committed().commits();
             self.progress.mark_loss(commits);
         }
-        match pending.concerns_all {
-            true => self.progress.changed(),
-            false => self.progress.committed(&self.recorded),
+        if pending.concerns_all {
+            self.progress.changed();
+        } else {
+            self.progress.committed(&self.recorded);
         }
         self.recorded.clear();
         self.deliveries.acknowledge(pending.up_to).await;

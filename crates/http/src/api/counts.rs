@@ -216,9 +216,10 @@ pub(crate) async fn get_counts(
         Ok(CountsQuery(tenants))
     };
     let (CountsQuery(tenants), read) = read(&app, &caller, &query, COUNTS_PARAMS, tenants).await?;
-    let erased = match read.value.contains(&0) {
-        true => app.coordinator.learn_erased().await,
-        false => None,
+    let erased = if read.value.contains(&0) {
+        app.coordinator.learn_erased().await
+    } else {
+        None
     };
     let counts = tenants.iter().zip(read.value);
     let counts = counts.map(|(name, count)| TenantCount {

@@ -260,9 +260,10 @@ pub(crate) fn reasons(app: &App, counters: &[CounterInfo]) -> (Option<String>, O
             down.remove(&counter.partition);
         }
         let theirs = counters.iter().filter(|it| down.contains(&it.partition));
-        match down.is_empty() {
-            true => Ok(()),
-            false => Err(nobody_keeps_up(theirs)),
+        if down.is_empty() {
+            Ok(())
+        } else {
+            Err(nobody_keeps_up(theirs))
         }
     });
     let refuses_posts = ready_for_writes(app, counters).err();

@@ -103,13 +103,14 @@ fn too_many_values(tenant: &TenantName, next: Option<PageEnd>) -> Problem {
 /// Why lists and periods between any instants are refused, and what happens meanwhile.
 pub(super) fn older_format(app: &App) -> Option<String> {
     let awaited = app.coordinator.awaited_for_lists()?;
-    let remedy = match awaited.is_empty() {
-        true => "That takes a few more seconds.".to_owned(),
-        false => format!(
+    let remedy = if awaited.is_empty() {
+        "That takes a few more seconds.".to_owned()
+    } else {
+        format!(
             "It awaits: {}. If that lasts a minute, upgrade and start them, or remove counters \
              that are gone.",
             awaited.join(", ")
-        ),
+        )
     };
     Some(format!(
         "Until all nodes have agreed on the new format, readings are kept without their ids, and \
@@ -230,13 +231,14 @@ impl MeterReads<'_> {
         let admitted = async {
             let lane = if is_scan { Lane::Scans } else { Lane::Totals };
             let turn = (app.usage_reads.admit((query.share(), lane), &mut options)).await?;
-            let memory = match bytes > UNWEIGHED_BYTES_MAX {
-                true => Some(
+            let memory = if bytes > UNWEIGHED_BYTES_MAX {
+                Some(
                     app.usage_reads
                         .reserve(query.share(), bytes, &mut options)
                         .await?,
-                ),
-                false => None,
+                )
+            } else {
+                None
             };
             Ok::<_, Problem>((turn, memory))
         };

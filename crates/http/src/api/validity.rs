@@ -69,9 +69,10 @@ impl Validity {
     }
 
     fn invalid<'r>(&self, has_room: &'r mut dyn FnMut(usize) -> bool) -> Invalid<'r> {
-        match self.partial {
-            true => Invalid::IsLeftOut(has_room),
-            false => Invalid::RefusesAll,
+        if self.partial {
+            Invalid::IsLeftOut(has_room)
+        } else {
+            Invalid::RefusesAll
         }
     }
 }

@@ -52,10 +52,7 @@ pub(crate) fn of(headers: &HeaderMap) -> Result<(Format, Option<Packing>), Probl
         }
     }
     let format = format(kind)?;
-    let packing = match is_packed {
-        true => packing(headers)?,
-        false => None,
-    };
+    let packing = if is_packed { packing(headers)? } else { None };
     Ok((format, packing))
 }
 

@@ -240,9 +240,10 @@ impl BodyPermit {
             }
         }
 
-        match bytes.len() <= SMALL_BYTES {
-            true => bytes,
-            false => Bytes::from_owner(Held(bytes, self)),
+        if bytes.len() <= SMALL_BYTES {
+            bytes
+        } else {
+            Bytes::from_owner(Held(bytes, self))
         }
     }
 }

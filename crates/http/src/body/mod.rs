@@ -69,9 +69,10 @@ impl Bodies {
     /// Reserves memory for bytes of `client` that exist already.
     pub(crate) fn reserve(&self, client: Client, bytes: usize) -> Result<BodyPermit, Problem> {
         let mut permit = self.budget.permit(client);
-        match permit.take(bytes) {
-            true => Ok(permit),
-            false => Err(Problem::bodies_in_flight()),
+        if permit.take(bytes) {
+            Ok(permit)
+        } else {
+            Err(Problem::bodies_in_flight())
         }
     }
 

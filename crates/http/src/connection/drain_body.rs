@@ -42,12 +42,13 @@ pub(crate) async fn settle<B, A>(
 {
     // The rest of a body that arrived too slowly is not read.
     let is_slow = response.status() == StatusCode::REQUEST_TIMEOUT;
-    let dropped = match waits_to_continue || is_slow {
-        true => None,
-        false => within(DROPPED_TIME_MAX, drop_all(body))
+    let dropped = if waits_to_continue || is_slow {
+        None
+    } else {
+        within(DROPPED_TIME_MAX, drop_all(body))
             .await
             .ok()
-            .flatten(),
+            .flatten()
     };
     if dropped.is_none() {
         caller.linger();

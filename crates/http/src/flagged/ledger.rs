@@ -125,9 +125,10 @@ impl Viewer<'_> {
         };
         let is_within = tenant.map_or(!key.is_restricted(), |name| key.allows(name));
         let is_own = subject.key.as_ref() == Some(&key.name) && (is_within || tenant.is_none());
-        match is_own || (is_within && key.may(Scope::Read)) {
-            true => Some(tenant),
-            false => key.may(Scope::Metrics).then_some(None),
+        if is_own || (is_within && key.may(Scope::Read)) {
+            Some(tenant)
+        } else {
+            key.may(Scope::Metrics).then_some(None)
         }
     }
 }

@@ -75,12 +75,13 @@ impl AccessLimits {
             return Ok(None);
         }
         let mut allowed = self.cors_origins.iter();
-        match allowed.any(|allowed| allowed == ANY || allowed.eq_ignore_ascii_case(text)) {
-            true => Ok(Some(origin.clone())),
-            false => Err(Problem::foreign_origin(
+        if allowed.any(|allowed| allowed == ANY || allowed.eq_ignore_ascii_case(text)) {
+            Ok(Some(origin.clone()))
+        } else {
+            Err(Problem::foreign_origin(
                 "The header Origin names a page of another scheme, host or port. To let pages of \
                  that origin read and post here, add it to the setting cors-origins.",
-            )),
+            ))
         }
     }
 

@@ -295,12 +295,13 @@ impl Routes {
         // Such a page would have no key.
         let app = self.inner.app.as_ref();
         let has_keys = app.is_some_and(|app| app.keys.are_needed());
-        match !has_keys && caller.may_be_rebound(&Headers::of(&parts.headers)) {
-            true => Err(Problem::foreign_host(
+        if !has_keys && caller.may_be_rebound(&Headers::of(&parts.headers)) {
+            Err(Problem::foreign_host(
                 "Without API keys, a page can void, erase, reopen or purge only under localhost, \
                  an IP address, or a name without a dot. Add its name to the setting hosts.",
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 }

@@ -70,10 +70,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Front<'_, S> {
             }
             let body = match request.read(&input) {
                 Input::Plain(body) => body,
-                Input::Head => match read_body(self.stream, &mut input, &request).await? {
-                    true => continue,
-                    false => break,
-                },
+                Input::Head => {
+                    if read_body(self.stream, &mut input, &request).await? {
+                        continue;
+                    } else {
+                        break;
+                    }
+                }
                 Input::Other => break,
             };
             let answer = self.fast_path.answer(&request, body, self.caller);

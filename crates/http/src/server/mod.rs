@@ -235,9 +235,10 @@ impl Open {
                 .then_some(self.limits.idle_timeout),
         };
         let (caller, bytes) = caller::split(stream, Arc::clone(&self.terms), options);
-        let idle_timeout = match permit.only_probes {
-            true => self.limits.idle_timeout.min(PROBE_HEAD_TIMEOUT),
-            false => self.limits.idle_timeout,
+        let idle_timeout = if permit.only_probes {
+            self.limits.idle_timeout.min(PROBE_HEAD_TIMEOUT)
+        } else {
+            self.limits.idle_timeout
         };
         let serving = Serving {
             routes: self.routes.clone(),

@@ -6,9 +6,10 @@ use crate::value::Value;
 
 /// Converts a float for an amount or a dimension: the shortest decimal that round-trips.
 pub(super) fn shortest(value: impl Into<f64> + ToString + Copy) -> Value<'static> {
-    match value.into().is_nan() {
-        true => Value::Null,
-        false => Value::Number(value.to_string().into()),
+    if value.into().is_nan() {
+        Value::Null
+    } else {
+        Value::Number(value.to_string().into())
     }
 }
 

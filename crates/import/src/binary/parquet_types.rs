@@ -150,9 +150,12 @@ pub(super) fn chunk(
 ) -> Values {
     let text = |text: String| Value::Text(text.into_bytes().into());
     let is_stored = detail == Detail::Stored;
-    let digits = |digits: String| match is_stored {
-        true => Value::Number(without_zeros(&digits).to_owned().into()),
-        false => text(digits),
+    let digits = |digits: String| {
+        if is_stored {
+            Value::Number(without_zeros(&digits).to_owned().into())
+        } else {
+            text(digits)
+        }
     };
     let split = |parts: i64, per_second: i64| {
         let rest = parts.rem_euclid(per_second) * (SECOND_NANOS / per_second);
@@ -219,9 +222,10 @@ fn values<T: DataType>(
 
 /// A number without the zeros at the end of its fraction.
 pub(super) fn without_zeros(number: &str) -> &str {
-    match number.contains('.') {
-        true => number.trim_end_matches('0').trim_end_matches('.'),
-        false => number,
+    if number.contains('.') {
+        number.trim_end_matches('0').trim_end_matches('.')
+    } else {
+        number
     }
 }
 

@@ -74,9 +74,10 @@ pub(super) fn read(file: File, rows: &mut Rows<'_>) -> Result<(), ReadError> {
     let mut book = Xlsx::new(BufReader::new(file)).map_err(damaged)?;
     let options = rows.options;
     let (sheet, first, above) = choose(&mut book, rows)?;
-    let (mut header, skipped) = match options.no_header {
-        true => (Header::numbered(&first, rows)?, options.skip_lines),
-        false => (Header::first(&first, &above, rows)?, first.line),
+    let (mut header, skipped) = if options.no_header {
+        (Header::numbered(&first, rows)?, options.skip_lines)
+    } else {
+        (Header::first(&first, &above, rows)?, first.line)
     };
     rows.detected.sheet = Some(sheet.clone());
     rows.begin(Format::Xlsx)?;
@@ -176,9 +177,10 @@ fn in_column(cells: &[(usize, Value<'static>)], column: usize) -> Option<Value<'
 }
 
 fn epoch(book: &Workbook, options: &Options) -> Epoch {
-    let mut epoch = match book.has_1904_epoch() {
-        true => Epoch::OF_1904,
-        false => Epoch::OF_1900,
+    let mut epoch = if book.has_1904_epoch() {
+        Epoch::OF_1904
+    } else {
+        Epoch::OF_1900
     };
     epoch.is_fine = options.readings.is_some();
     epoch
@@ -243,9 +245,10 @@ fn top(
         options.skip_lines,
         options,
         &mut |record, _| {
-            match rows.options.no_header || header::has_columns(record, rows) {
-                true => first = Some(record.clone()),
-                false => above.push(record.clone()),
+            if rows.options.no_header || header::has_columns(record, rows) {
+                first = Some(record.clone());
+            } else {
+                above.push(record.clone());
             }
             Ok(first.is_none() && above.len() < SEARCHED_MAX)
         },

@@ -95,10 +95,11 @@ fn read_lines(
         let length = line_length(text)?;
         rows.lines += 1;
         if length > ROW_BYTES_MAX && may_be_around(text, fields, rows) {
-            match read_long(text, true, fields, rows)? {
+            if read_long(text, true, fields, rows)? {
                 // Concatenated files may have no line end between their objects.
-                true => rows.lines -= u64::from(text.has_more()?),
-                false => drop(text.skip_until(b'\n')?),
+                rows.lines -= u64::from(text.has_more()?);
+            } else {
+                drop(text.skip_until(b'\n')?);
             }
             continue;
         }
@@ -179,9 +180,10 @@ fn read_value(
         }
     };
     rows.lines += scanner.line_ends;
-    match is_too_long || end > ROW_BYTES_MAX {
-        true => rows.invalid(line, &Problem::JsonTooLong)?,
-        false => take(line, &text.buffered()[..end], fields, rows)?,
+    if is_too_long || end > ROW_BYTES_MAX {
+        rows.invalid(line, &Problem::JsonTooLong)?;
+    } else {
+        take(line, &text.buffered()[..end], fields, rows)?;
     }
     text.consume(end);
     Ok(())

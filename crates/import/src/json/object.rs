@@ -53,14 +53,15 @@ impl<'de> Visitor<'de> for MembersVisitor {
 /// The text of a JSON string; `None` if it has one half of a surrogate pair.
 fn string(json: &str) -> Option<Cow<'_, [u8]>> {
     let inner = json.as_bytes().get(1..json.len() - 1)?;
-    match inner.contains(&b'\\') {
-        false => Some(inner.into()),
-        true => Some(
+    if inner.contains(&b'\\') {
+        Some(
             serde_json::from_str::<String>(json)
                 .ok()?
                 .into_bytes()
                 .into(),
-        ),
+        )
+    } else {
+        Some(inner.into())
     }
 }
 

@@ -77,9 +77,10 @@ fn parse(object: &Members<'_>) -> Result<Posted, Problem> {
             _ => {}
         }
     }
-    match posted.values.is_empty() {
-        true => Err(Problem::Unusable("the reading", "has no values")),
-        false => Ok(posted),
+    if posted.values.is_empty() {
+        Err(Problem::Unusable("the reading", "has no values"))
+    } else {
+        Ok(posted)
     }
 }
 

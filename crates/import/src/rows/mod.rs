@@ -177,9 +177,10 @@ impl<'a> Rows<'a> {
         let mut has_one = false;
         let read = again(&mut |event| {
             has_one |= matches!(event, Event::Item { .. } | Event::Reading { .. });
-            match has_one {
-                true => Err(ReadError::Stopped),
-                false => self.tell(Event::Checking),
+            if has_one {
+                Err(ReadError::Stopped)
+            } else {
+                self.tell(Event::Checking)
             }
         });
         match read {
@@ -291,9 +292,10 @@ impl<'a> Rows<'a> {
         if let Some(log) = self.path.log {
             self.warn(line, Warning::TableLog, log.as_bytes())?;
         }
-        match self.path.is_empty() {
-            true => Ok(()),
-            false => self.check_tenant_in_path(line, tenant),
+        if self.path.is_empty() {
+            Ok(())
+        } else {
+            self.check_tenant_in_path(line, tenant)
         }
     }
 

@@ -51,9 +51,10 @@ impl Rows<'_> {
             }
         }
         if !values.is_empty() && values.iter().all(Option::is_none) {
-            return match self.options.nulls.is_empty() {
-                true => self.invalid(line, &Problem::Unusable("the row", NO_VALUES)),
-                false => self.null(),
+            return if self.options.nulls.is_empty() {
+                self.invalid(line, &Problem::Unusable("the row", NO_VALUES))
+            } else {
+                self.null()
             };
         }
         let columns = (self.options.keys() + amounts.len()..).zip(&options.dimensions);

@@ -90,9 +90,10 @@ impl TimeFormat {
         let written = strtime::format(&self.text, &sample).map_err(|why| unusable(&why))?;
         let (parts, zone) = self.parts(&plain(&written)).map_err(|why| unusable(&why))?;
         moment(&parts, zone).map_err(|why| unusable(&why))?;
-        match parts.hour().is_none_or(|hour| hour == sample.hour()) {
-            true => Ok(self),
-            false => Err("hours from 1 to 12 need %p for AM or PM; those to 23 are %H".to_owned()),
+        if parts.hour().is_none_or(|hour| hour == sample.hour()) {
+            Ok(self)
+        } else {
+            Err("hours from 1 to 12 need %p for AM or PM; those to 23 are %H".to_owned())
         }
     }
 

@@ -346,11 +346,12 @@ async fn skip(
     if !agreed.unwrap_or(false) {
         return Ok(SkipOutcome::Left(held.poison));
     }
-    match timed(held.delivery.acker.ack(BasicAckOptions::default())).await? {
-        true => Ok(SkipOutcome::Skipped(held.poison)),
-        false => Err(OperatorError::Broker(
+    if timed(held.delivery.acker.ack(BasicAckOptions::default())).await? {
+        Ok(SkipOutcome::Skipped(held.poison))
+    } else {
+        Err(OperatorError::Broker(
             "the connection was lost before the acknowledgement; run the command again".to_owned(),
-        )),
+        ))
     }
 }
 

@@ -33,9 +33,10 @@ impl CommitDelay {
 
     /// The delay from now on, while so many `batches` are not acknowledged.
     pub(super) fn with_unacknowledged(&self, batches: usize) -> Duration {
-        match batches <= self.unacknowledged_max {
-            true => self.longest,
-            false => DELAY_EACH,
+        if batches <= self.unacknowledged_max {
+            self.longest
+        } else {
+            DELAY_EACH
         }
     }
 }

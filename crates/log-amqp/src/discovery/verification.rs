@@ -99,9 +99,10 @@ impl Verifier {
         let node = &mut message.announcement;
         if !is_signed {
             // A process that signs does not stop to do so.
-            return match self.lives.contains_key(&node.life) {
-                true => Err(Rejected::Unsigned),
-                false => Ok(message),
+            return if self.lives.contains_key(&node.life) {
+                Err(Rejected::Unsigned)
+            } else {
+                Ok(message)
             };
         }
         if node.sealed && secret.seal() {

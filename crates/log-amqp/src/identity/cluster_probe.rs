@@ -222,9 +222,10 @@ pub(crate) async fn probe(broker: &mut Broker) -> Result<ProbeResult, BrokerErro
         if empty.is_empty() {
             // A release without generations bootstrapped the cluster, which is not sealed then, or
             // the definitions are older than all known counters.
-            return Ok(match broker.has(&Marker::Sealed).await? {
-                true => ProbeResult::Markers,
-                false => ProbeResult::Cluster,
+            return Ok(if broker.has(&Marker::Sealed).await? {
+                ProbeResult::Markers
+            } else {
+                ProbeResult::Cluster
             });
         }
         if attempt < CHECKS {
@@ -259,9 +260,10 @@ pub(crate) async fn has_witness(broker: &mut Broker) -> bool {
 /// When the connection was lost: then the queue may be unclear only because its node restarts, and
 /// that node may know something else afterwards.
 async fn probe_unclear_queues(broker: &mut Broker) -> Result<ProbeResult, BrokerError> {
-    Ok(match broker.has(&Marker::Founded).await? {
-        true => ProbeResult::Cluster,
-        false => ProbeResult::Nothing,
+    Ok(if broker.has(&Marker::Founded).await? {
+        ProbeResult::Cluster
+    } else {
+        ProbeResult::Nothing
     })
 }
 

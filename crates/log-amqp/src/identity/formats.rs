@@ -22,9 +22,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Marks the newest format in a cluster that this node bootstraps. Not on a broker that replaced
 /// another one, which may have happened during an upgrade.
 pub(super) async fn mark_new(broker: &mut Broker) -> Result<(), BrokerError> {
-    match broker.has(&Marker::Replaced).await? {
-        true => Ok(()),
-        false => broker.mark(&Marker::Format(VERSION_READ_MAX)).await,
+    if broker.has(&Marker::Replaced).await? {
+        Ok(())
+    } else {
+        broker.mark(&Marker::Format(VERSION_READ_MAX)).await
     }
 }
 
@@ -110,9 +111,10 @@ impl FormatKeeper {
         let awaited = awaited(nodes, queues, now);
         let since = self.unanimous_since.unwrap_or(now);
         self.unanimous_since = awaited.is_empty().then_some(since);
-        match awaited.is_empty() && now >= since + HEARD_ALL_AFTER {
-            true => Ok(()),
-            false => Err(awaited),
+        if awaited.is_empty() && now >= since + HEARD_ALL_AFTER {
+            Ok(())
+        } else {
+            Err(awaited)
         }
     }
 }
@@ -134,9 +136,10 @@ mod tests {
         wire_version: u8,
         seen_at: Instant,
     ) -> Result<(), String> {
-        let (role, reaches) = match name.starts_with('k') {
-            true => (Role::Coordinator, Some(vec!["c2".to_owned()])),
-            false => (Role::Counter, None),
+        let (role, reaches) = if name.starts_with('k') {
+            (Role::Coordinator, Some(vec!["c2".to_owned()]))
+        } else {
+            (Role::Counter, None)
         };
         let announcement = Announcement {
             role,

@@ -173,9 +173,10 @@ async fn check_new(broker: &mut Broker, layout: &Layout) -> Result<Option<String
             not_begun.remove(&replica.since);
         }
     }
-    match not_begun.is_empty() {
-        true => Ok(None),
-        false => Err(BrokerError::undone(NOT_BEGUN)),
+    if not_begun.is_empty() {
+        Ok(None)
+    } else {
+        Err(BrokerError::undone(NOT_BEGUN))
     }
 }
 

@@ -85,9 +85,10 @@ pub(crate) async fn inspect(broker: &mut Broker) -> Result<Sealing, BrokerError>
     // While a secret changes, another node may mark the new one after the check of that marker, and
     // remove the old one before the check of it. Then a second check finds the new one.
     let is_known = has_own_marker(broker).await? || has_own_marker(broker).await?;
-    Ok(match is_known {
-        true => Sealing::Sealed,
-        false => Sealing::ByAnother,
+    Ok(if is_known {
+        Sealing::Sealed
+    } else {
+        Sealing::ByAnother
     })
 }
 

@@ -332,16 +332,15 @@ async fn work(
     broker: &mut Broker,
     dialer: &mut Dialer,
 ) -> Result<(), BrokerError> {
-    match monitor.is_declared() {
-        false => prepare(monitor, broker).await?,
-        true => {
-            cluster_probe::check(broker, OnSilence::Refuse).await?;
-            // The broker may have been replaced, and others may have bootstrapped it.
-            monitor.attend(broker).await?;
-            if let Some(why) = layout::check(broker).await? {
-                monitor.refuse(why);
-            }
+    if monitor.is_declared() {
+        cluster_probe::check(broker, OnSilence::Refuse).await?;
+        // The broker may have been replaced, and others may have bootstrapped it.
+        monitor.attend(broker).await?;
+        if let Some(why) = layout::check(broker).await? {
+            monitor.refuse(why);
         }
+    } else {
+        prepare(monitor, broker).await?;
     }
     let removed = monitor.publishing.status.borrow().removed.clone();
     let queues = inspect_queues(broker, &removed.into_keys().collect()).await?;

@@ -135,9 +135,10 @@ impl CounterHistory {
                 let next: BTreeSet<_> = placement.holders(partition).cloned().collect();
                 let before = std::mem::take(&mut holders.present);
                 for (counter, since) in before {
-                    match next.contains(&counter) {
-                        true => drop(holders.present.insert(counter, since)),
-                        false => drop(holders.former.insert((counter, since))),
+                    if next.contains(&counter) {
+                        drop(holders.present.insert(counter, since))
+                    } else {
+                        drop(holders.former.insert((counter, since)))
                     }
                 }
                 for counter in next {

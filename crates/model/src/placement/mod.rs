@@ -291,9 +291,10 @@ mod tests {
                     continue;
                 }
                 placement = before.changed(&counters, replicas);
-                match counters.contains(&name) {
-                    true => check(&placement, &counters, replicas),
-                    false => check_after(&placement, &before, &counters, replicas),
+                if counters.contains(&name) {
+                    check(&placement, &counters, replicas);
+                } else {
+                    check_after(&placement, &before, &counters, replicas);
                 }
                 check_overlap(&placement, &before);
                 let all = placement.replicas.iter().map(BTreeSet::len).sum::<usize>();

@@ -228,9 +228,10 @@ impl PageOf {
     #[must_use]
     pub fn boundaries_ms(&self) -> Vec<u64> {
         let quarters = self.period.boundaries();
-        match self.instants_ms.len() == quarters.len() && self.instants_ms.is_sorted() {
-            true => self.instants_ms.clone(),
-            false => quarters.iter().map(|it| it.start_ms()).collect(),
+        if self.instants_ms.len() == quarters.len() && self.instants_ms.is_sorted() {
+            self.instants_ms.clone()
+        } else {
+            quarters.iter().map(|it| it.start_ms()).collect()
         }
     }
 

@@ -38,9 +38,10 @@ pub enum MeterQuestion {
 
 impl From<PageOf> for MeterQuestion {
     fn from(asked: PageOf) -> Self {
-        match asked.instants_ms.is_empty() {
-            true => Self::Page(Box::new(asked)),
-            false => Self::PageBetween(Box::new(asked)),
+        if asked.instants_ms.is_empty() {
+            Self::Page(Box::new(asked))
+        } else {
+            Self::PageBetween(Box::new(asked))
         }
     }
 }

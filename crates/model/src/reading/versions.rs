@@ -220,9 +220,10 @@ impl Versions {
 
     /// Adds those of another place.
     pub fn absorb(&mut self, other: &Self) {
-        match self.is_empty() {
-            true => self.clone_from(other),
-            false => self.extend(other.unordered().cloned()),
+        if self.is_empty() {
+            self.clone_from(other)
+        } else {
+            self.extend(other.unordered().cloned())
         }
     }
 }
@@ -238,9 +239,10 @@ impl Eq for Versions {}
 impl Extend<Version> for Versions {
     fn extend<T: IntoIterator<Item = Version>>(&mut self, versions: T) {
         for version in versions {
-            match self.is_empty() {
-                true => self.0 = Known::One(version),
-                false => self.add(&version, |_, _, _| {}),
+            if self.is_empty() {
+                self.0 = Known::One(version)
+            } else {
+                self.add(&version, |_, _, _| {})
             }
         }
     }

@@ -60,9 +60,10 @@ fn outcomes<S: Shape>(
                 asked += bytes;
                 asked < 1_000
             };
-            let invalid = match leaves_out {
-                true => Invalid::IsLeftOut(&mut room),
-                false => Invalid::RefusesAll,
+            let invalid = if leaves_out {
+                Invalid::IsLeftOut(&mut room)
+            } else {
+                Invalid::RefusesAll
             };
             let collector = Collector::new(shape(), items_max, invalid.into());
             outcomes.push((read(format, body.as_bytes(), collector), asked));

@@ -92,16 +92,18 @@ pub fn structured(headers: &[(String, Vec<u8>)], body: &[u8]) -> Result<String, 
 
 fn decoded(value: &[u8]) -> Attribute<'_> {
     let text = std::str::from_utf8(value.trim_ascii()).map_err(|_| Fault::NotUtf8)?;
-    match text.contains('"') {
-        true => Ok(Cow::Owned(percent_decoded(&unquoted(text)?)?.into_owned())),
-        false => percent_decoded(text),
+    if text.contains('"') {
+        Ok(Cow::Owned(percent_decoded(&unquoted(text)?)?.into_owned()))
+    } else {
+        percent_decoded(text)
     }
 }
 
 fn percent_decoded(text: &str) -> Attribute<'_> {
-    match is_percent_encoded(text) {
-        true => (percent_decode_str(text).decode_utf8()).map_err(|_| Fault::NotUtf8),
-        false => Err(Fault::Percent),
+    if is_percent_encoded(text) {
+        (percent_decode_str(text).decode_utf8()).map_err(|_| Fault::NotUtf8)
+    } else {
+        Err(Fault::Percent)
     }
 }
 
@@ -116,8 +118,9 @@ fn unquoted(text: &str) -> Result<String, Fault> {
             _ => plain.push(next),
         }
     }
-    match is_quoted {
-        true => Err(Fault::Quote),
-        false => Ok(plain),
+    if is_quoted {
+        Err(Fault::Quote)
+    } else {
+        Ok(plain)
     }
 }

@@ -140,9 +140,10 @@ fn check_epochs<'a>(
         let total = total + requirement.iter().count();
         (total <= GROUP_EPOCHS_MAX).then_some(total)
     });
-    match is_alone || total.is_some() {
-        true => Ok(()),
-        false => Err("too many epochs in one group"),
+    if is_alone || total.is_some() {
+        Ok(())
+    } else {
+        Err("too many epochs in one group")
     }
 }
 

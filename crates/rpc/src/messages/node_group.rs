@@ -81,9 +81,10 @@ impl TryFrom<GroupJson<'_>> for NodeCountsGroup {
         };
         let queries: Vec<_> = queries.into_iter().map(query).collect::<Result<_, _>>()?;
         let counts = queries.iter().map(|(_, asked)| asked.query.0.len());
-        match queries.len() > 1 && counts.sum::<usize>() > NODE_GROUP_TENANTS_MAX {
-            true => Err("too many tenants in one request"),
-            false => Ok(Self(queries)),
+        if queries.len() > 1 && counts.sum::<usize>() > NODE_GROUP_TENANTS_MAX {
+            Err("too many tenants in one request")
+        } else {
+            Ok(Self(queries))
         }
     }
 }

@@ -123,9 +123,10 @@ pub(crate) fn read(
     while frames.load()? {
         let mut cursor = Cursor::new(&frames.frame);
         while cursor.remaining() > 0 {
-            let read = match tenants.len() < head.tenants as usize {
-                true => cursor.u64().map(|tenant| tenants.push(tenant)),
-                false => decode_epoch(&mut cursor, &mut position),
+            let read = if tenants.len() < head.tenants as usize {
+                cursor.u64().map(|tenant| tenants.push(tenant))
+            } else {
+                decode_epoch(&mut cursor, &mut position)
             };
             read.ok_or_else(|| frames.bad("a frame has an invalid field"))?;
         }

@@ -162,9 +162,10 @@ impl Tenants {
 
     /// The numbers of the keys that `erased` hides.
     pub(crate) fn hidden(&self, erased: &ErasedTenants) -> KeyTotals {
-        match erased.is_empty() {
-            true => KeyTotals::default(),
-            false => self.totals(|name| erased.hides(name)),
+        if erased.is_empty() {
+            KeyTotals::default()
+        } else {
+            self.totals(|name| erased.hides(name))
         }
     }
 

@@ -168,10 +168,11 @@ impl WriteBatch {
 
     /// The totals of the added keys. Their groups must already be in `committed`.
     pub(crate) fn added_totals(&self, committed: &Tenants) -> KeyTotals {
-        match committed.has_other_kinds() {
-            true => KeyTotals::of(self.added_by_name(committed)),
+        if committed.has_other_kinds() {
+            KeyTotals::of(self.added_by_name(committed))
+        } else {
             // With only ids, there is no need to check the kind of each group.
-            false => KeyTotals::of_ids(self.added().map(|(.., added)| added).sum()),
+            KeyTotals::of_ids(self.added().map(|(.., added)| added).sum())
         }
     }
 

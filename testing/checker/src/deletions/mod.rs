@@ -197,13 +197,14 @@ impl Deletions {
         let (required, attempted) = self.bounds(begun, exact, tenant);
         let least = required.ids(&attempted).count() as u64;
         let right = least..=attempted.ids(&required).count() as u64;
-        match right.contains(&count) {
-            true => Ok(()),
-            false => Err(Violation::WrongCount {
+        if right.contains(&count) {
+            Ok(())
+        } else {
+            Err(Violation::WrongCount {
                 tenant: tenant.to_owned(),
                 count,
                 right,
-            }),
+            })
         }
     }
 
@@ -248,10 +249,11 @@ impl Deletions {
             (What::Item(item), Shown::Item { counted }) if self.is_declared(&item.tenant) => {
                 let (tenant, void) = (&item.tenant, Key::Void(number(item)));
                 let (required, attempted) = self.bounds(begun, answer.exact, tenant);
-                let is_right = match flags.voided {
-                    true => !counted && attempted.0.contains(&void),
+                let is_right = if flags.voided {
+                    !counted && attempted.0.contains(&void)
+                } else {
                     // A mark hides voids too.
-                    false => !required.0.contains(&void) || self.may_be_erased(tenant),
+                    !required.0.contains(&void) || self.may_be_erased(tenant)
                 };
                 if is_right && flags.voided && answer.exact {
                     self.known(tenant, void).show(begun.read.face);
@@ -261,12 +263,13 @@ impl Deletions {
             (What::Item(item), _) => (&item.tenant, !flags.voided),
             _ => return Ok(()),
         };
-        match is_right {
-            true => Ok(()),
-            false => Err(Violation::WrongFlags {
+        if is_right {
+            Ok(())
+        } else {
+            Err(Violation::WrongFlags {
                 tenant: tenant.clone(),
                 flags,
-            }),
+            })
         }
     }
 }

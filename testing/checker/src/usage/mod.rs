@@ -191,26 +191,24 @@ pub(super) fn judge(
     let nothing = Required::default();
     let required = if exact { &begun.usage } else { &nothing };
     let is_declared = ledger.deletions.is_declared(&usage.tenant);
-    let (must, may, earlier) = match is_declared {
-        true => {
-            let (must, may) = ledger.deletions.bounds(begun, exact, &usage.tenant);
-            // An id whose void may hold is not new either if it has an earlier sighting.
-            (
-                &must.sightings(&may),
-                may.sightings(&must),
-                &must.sightings(&must),
-            )
-        }
-        false => {
-            let may = ledger.book(&usage.tenant).sightings.possible();
-            (&required.sightings, may, &required.sightings)
-        }
+    let (must, may, earlier) = if is_declared {
+        let (must, may) = ledger.deletions.bounds(begun, exact, &usage.tenant);
+        // An id whose void may hold is not new either if it has an earlier sighting.
+        (
+            &must.sightings(&may),
+            may.sightings(&must),
+            &must.sightings(&must),
+        )
+    } else {
+        let may = ledger.book(&usage.tenant).sightings.possible();
+        (&required.sightings, may, &required.sightings)
     };
     let mut counts = Vec::new();
     for (at, (span, of)) in usage.spans().into_iter().enumerate() {
-        let count = match span == usage.period {
-            true => total,
-            false => buckets[of].iter().sum(),
+        let count = if span == usage.period {
+            total
+        } else {
+            buckets[of].iter().sum()
         };
         let shown = required.shown.get(at).copied().unwrap_or(0);
         let least = shown.max(usage.ids(&span, must, &may));
@@ -247,13 +245,14 @@ fn check_total(usage: &Usage, total: u64, buckets: &[u64]) -> Result<(), Violati
         Measure::Distinct => buckets.iter().copied().max().unwrap_or(0),
         Measure::New => sum,
     };
-    match (least..=sum).contains(&total) {
-        true => Ok(()),
-        false => Err(Violation::WrongTotal {
+    if (least..=sum).contains(&total) {
+        Ok(())
+    } else {
+        Err(Violation::WrongTotal {
             tenant: usage.tenant.clone(),
             total,
             buckets: buckets.to_vec(),
-        }),
+        })
     }
 }
 

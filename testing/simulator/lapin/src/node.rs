@@ -54,8 +54,8 @@ pub enum Step<'a> {
     Acknowledges(&'a [u8]),
     Consumes { queue: &'a str },
     DeletesExchange(&'a str),
-CreatesExchange(&'a str),
-CreatesQueue(&'a str),
+    CreatesExchange(&'a str),
+    CreatesQueue(&'a str),
 }
 
 /// Is told what each client is about to do at a node, and what it has created.

@@ -55,9 +55,10 @@ impl Wire {
     }
 
     fn check(&self) -> Result<()> {
-        match self.is_open() {
-            true => Ok(()),
-            false => Err(Error::lost()),
+        if self.is_open() {
+            Ok(())
+        } else {
+            Err(Error::lost())
         }
     }
 
@@ -97,9 +98,10 @@ impl Wire {
         while self.is_open() && self.node.broker().get().holds_up(sent) {
             sleep(RETRY_PAUSE).await;
         }
-        match self.node.broker().get().has_channel(channel) {
-            true => Ok(()),
-            false => Err(Error::lost()),
+        if self.node.broker().get().has_channel(channel) {
+            Ok(())
+        } else {
+            Err(Error::lost())
         }
     }
 
@@ -121,9 +123,10 @@ impl Wire {
     /// Tells the client whether the broker accepts messages.
     pub(crate) fn set_blocked(&self, is_blocked: bool) {
         if self.is_blocked.swap(is_blocked, Ordering::Relaxed) != is_blocked {
-            let event = match is_blocked {
-                true => Event::ConnectionBlocked("an alarm".to_owned()),
-                false => Event::ConnectionUnblocked,
+            let event = if is_blocked {
+                Event::ConnectionBlocked("an alarm".to_owned())
+            } else {
+                Event::ConnectionUnblocked
             };
             let _ = self.events.send(event);
         }

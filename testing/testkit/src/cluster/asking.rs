@@ -113,9 +113,10 @@ impl Cluster {
             let replicas = self.counters(0).await?;
             let complete = replicas.values().filter(|it| it["state"] == "complete");
             let held: u64 = complete.filter_map(|it| it["items"].as_u64()).sum();
-            match held == all {
-                true => Ok(replicas),
-                false => Err(format!("{held}: {replicas:?}")),
+            if held == all {
+                Ok(replicas)
+            } else {
+                Err(format!("{held}: {replicas:?}"))
             }
         })
         .await

@@ -51,9 +51,10 @@ pub async fn differences(cluster: &mut Cluster, ledger: &Ledger) -> Vec<Differen
             let counter = seen.get(name);
             counter.is_some_and(|counter| counter["items"] == json!(total))
         };
-        match names.iter().all(has_all) {
-            true => Ok(()),
-            false => Err(format!("{total} items, but {seen:?}")),
+        if names.iter().all(has_all) {
+            Ok(())
+        } else {
+            Err(format!("{total} items, but {seen:?}"))
         }
     })
     .await;

@@ -139,12 +139,13 @@ impl Load {
                 self.fail_early();
                 let reads = self.exact_reads();
                 let are_exact = reads.is_beyond(&before, 3) && reads.usage >= usage;
-                match self.acknowledged() >= posts && are_exact {
-                    true => Ok(()),
-                    false => Err(format!(
+                if self.acknowledged() >= posts && are_exact {
+                    Ok(())
+                } else {
+                    Err(format!(
                         "{} of {posts} posts, {reads:?} after {before:?}",
                         self.acknowledged(),
-                    )),
+                    ))
                 }
             },
         )
@@ -209,9 +210,10 @@ impl Load {
         let faces = cluster.faces().len();
         for (turn, post) in left.iter().enumerate() {
             wait::until("the end of the retries", async || {
-                match world.post(turn % faces, post).await {
-                    true => Ok(()),
-                    false => Err("not acknowledged"),
+                if world.post(turn % faces, post).await {
+                    Ok(())
+                } else {
+                    Err("not acknowledged")
                 }
             })
             .await;

@@ -128,9 +128,10 @@ impl World {
     }
 
     pub(super) fn pace(&self) -> Duration {
-        match self.trickles.load(Ordering::SeqCst) {
-            true => TRICKLE_PACE,
-            false => self.pace,
+        if self.trickles.load(Ordering::SeqCst) {
+            TRICKLE_PACE
+        } else {
+            self.pace
         }
     }
 
@@ -230,9 +231,10 @@ impl World {
     /// Posts some items until they are acknowledged, or gives them up.
     pub async fn post_once(self: Arc<Self>) {
         let mut dice = Dice::new();
-        let post = match self.draws_events(&mut dice) {
-            true => Post::Events(self.make_events(&mut dice)),
-            false => Post::Items(self.make_items(&mut dice)),
+        let post = if self.draws_events(&mut dice) {
+            Post::Events(self.make_events(&mut dice))
+        } else {
+            Post::Items(self.make_items(&mut dice))
         };
         let gives_up = dice.below(2) == 0;
         loop {
@@ -265,9 +267,10 @@ impl World {
         };
         let mut next = Some({
             let ledger = self.ledger.lock();
-            match self.draws_events(&mut dice) {
-                true => self.habits.plan_usage(&mut dice, &ledger, face, life),
-                false => self.habits.plan(&mut dice, &ledger, face, life),
+            if self.draws_events(&mut dice) {
+                self.habits.plan_usage(&mut dice, &ledger, face, life)
+            } else {
+                self.habits.plan(&mut dice, &ledger, face, life)
             }
         });
         while let Some(read) = next.take()

@@ -33,9 +33,10 @@ impl Log for Scripted {
         self.appended.lock().expect("not poisoned").push(batch);
         let permit = self.confirms.acquire().await;
         permit.map_err(|_| AppendError::OutcomeUnknown)?.forget();
-        match self.is_full.load(Ordering::Acquire) {
-            true => Err(AppendError::Full("the disk".into())),
-            false => Ok(None),
+        if self.is_full.load(Ordering::Acquire) {
+            Err(AppendError::Full("the disk".into()))
+        } else {
+            Ok(None)
         }
     }
 }

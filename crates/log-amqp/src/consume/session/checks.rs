@@ -79,9 +79,10 @@ impl ConsumerSession {
                  checking again",
             ));
         }
-        let generation = match founded {
-            true => generation_queue::inspect(broker, name, kept).await?,
-            false => QueueContent::default(),
+        let generation = if founded {
+            generation_queue::inspect(broker, name, kept).await?
+        } else {
+            QueueContent::default()
         };
         // Before `started`, which is declared before this one is deleted: a node that lags must not
         // show neither.

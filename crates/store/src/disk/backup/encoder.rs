@@ -149,9 +149,10 @@ impl DiskReader {
     /// poisoned.
     pub fn backup(&self, has: &[String], taken_at_ms: u64) -> Result<BackupEncoder, StoreError> {
         let shared = &*self.shared;
-        let numbers = match has_checkpoint(shared)? {
-            true => None,
-            false => Some(take_numbers(shared)?),
+        let numbers = if has_checkpoint(shared)? {
+            None
+        } else {
+            Some(take_numbers(shared)?)
         };
         let files = &*shared.files;
         let identity = Identity::read_from(files)?;

@@ -38,11 +38,12 @@ impl Backup<'_> {
             Some(true) => has_its_keys || self.index.manifest.has_deletions,
             None => has_its_keys || is_same_store,
         };
-        match succeeds {
-            true => Ok(()),
-            false => Err(BackupError::Forked {
+        if succeeds {
+            Ok(())
+        } else {
+            Err(BackupError::Forked {
                 path: older.files.dir_path().to_owned(),
-            }),
+            })
         }
     }
 

@@ -304,9 +304,12 @@ impl Chunk {
     /// Binary-searches a sorted chunk of records for the rows with `hash`. Ids are hashed as they
     /// are probed, so the chunk can be decoded without its hashes.
     pub(crate) fn rows_of(&self, hash: ItemHash) -> impl Iterator<Item = ChunkRow<'_>> {
-        let hash_of = |slot: &Slot| match slot.id.is_empty() {
-            true => slot.hash,
-            false => ItemHash::of_id(&self.texts[wide(&slot.id)]),
+        let hash_of = |slot: &Slot| {
+            if slot.id.is_empty() {
+                slot.hash
+            } else {
+                ItemHash::of_id(&self.texts[wide(&slot.id)])
+            }
         };
         let first = self.slots.partition_point(|slot| hash_of(slot) < hash);
         let found = (first..self.len()).take_while(move |at| hash_of(&self.slots[*at]) == hash);

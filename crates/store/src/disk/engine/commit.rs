@@ -118,9 +118,10 @@ impl DiskStore {
         if is_spent() && shared.release_reserve()? {
             shared.fill_last_reserve()?;
         }
-        match is_spent() {
-            true => Err(full),
-            false => shared.in_last_reserve(|| self.append_record()),
+        if is_spent() {
+            Err(full)
+        } else {
+            shared.in_last_reserve(|| self.append_record())
         }
     }
 

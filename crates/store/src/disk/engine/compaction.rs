@@ -128,9 +128,10 @@ pub(crate) fn step(shared: &Shared) {
     load_filters(shared);
     let job = {
         let mut state = shared.state();
-        match state.stop == Stop::No && !shared.is_poisoned() {
-            true => next_with_space(shared, &mut state, None),
-            false => None,
+        if state.stop == Stop::No && !shared.is_poisoned() {
+            next_with_space(shared, &mut state, None)
+        } else {
+            None
         }
     };
     if let Some(job) = job {
@@ -202,12 +203,11 @@ fn wait_for_job(shared: &Shared, earliest: Option<Instant>) -> Option<Job> {
             return job;
         }
         shared.notify();
-        match state.compaction_waits || is_left {
-            true => {
-                let look_at = Instant::now() + shared.options.space_check_interval;
-                shared.wait_until(&mut state, look_at);
-            }
-            false => shared.wait(&mut state),
+        if state.compaction_waits || is_left {
+            let look_at = Instant::now() + shared.options.space_check_interval;
+            shared.wait_until(&mut state, look_at);
+        } else {
+            shared.wait(&mut state)
         }
     }
 }

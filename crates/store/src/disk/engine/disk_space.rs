@@ -151,9 +151,10 @@ impl Shared {
     /// Number of bytes that are missing from the reserve.
     fn reserve_missing(&self) -> u64 {
         let held = self.disk_space.reserve_bytes.load(Ordering::Acquire);
-        match held > 0 || self.disk_space.has_no_reserve.load(Ordering::Acquire) {
-            true => 0,
-            false => self.options.reserve_bytes(),
+        if held > 0 || self.disk_space.has_no_reserve.load(Ordering::Acquire) {
+            0
+        } else {
+            self.options.reserve_bytes()
         }
     }
 

@@ -155,9 +155,10 @@ fn write_runs(
     let mut runs = store.version.runs.clone();
     runs.retain(|run| !former.iter().any(|it| it.number == run.number));
     for run in written {
-        match run.keys > 0 || run.has_rows() {
-            true => runs.push(Arc::new(run)),
-            false => run.retire(),
+        if run.keys > 0 || run.has_rows() {
+            runs.push(Arc::new(run))
+        } else {
+            run.retire()
         }
     }
     Ok((runs, has_extended))

@@ -53,9 +53,10 @@ impl DiskStore {
                 return ingest.readings.push(&self.shared, group, some);
             }
             ingest.arrived.push(group, some);
-            match ingest.is_look_up_due() {
-                true => self.look_up_arrived(&mut ingest),
-                false => Ok(()),
+            if ingest.is_look_up_due() {
+                self.look_up_arrived(&mut ingest)
+            } else {
+                Ok(())
             }
         });
         self.ingest = Some(ingest);

@@ -446,9 +446,10 @@ impl DiskReader {
         let is_later = is_slow && self.shared.background == Background::Threads;
         let shared = Arc::clone(&self.shared);
         let read = move || read(&shared).inspect_err(|error| shared.fail(error.clone()));
-        match is_later {
-            true => PendingRead::OnDisk(Box::new(read)),
-            false => read().into(),
+        if is_later {
+            PendingRead::OnDisk(Box::new(read))
+        } else {
+            read().into()
         }
     }
 }

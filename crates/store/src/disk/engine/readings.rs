@@ -68,9 +68,12 @@ impl DiskStore {
                 });
                 // An id whose key is staged is new, and has no record yet.
                 let key = number.map(|it| Key::new(it, &facts.hash));
-                let look_up = || match key.is_some_and(|it| self.staged_keys.contains(&it)) {
-                    true => Ok(Record::default()),
-                    false => facts.look_up(&mut lookup, memtables),
+                let look_up = || {
+                    if key.is_some_and(|it| self.staged_keys.contains(&it)) {
+                        Ok(Record::default())
+                    } else {
+                        facts.look_up(&mut lookup, memtables)
+                    }
                 };
                 self.staged_readings.add(facts, look_up, &mut outcome)?;
                 (self.staged_readings).limit(self.shared.options.displaced_bytes_max());

@@ -118,9 +118,10 @@ impl DiskStore {
         shared.commit.store(commit, Ordering::Release);
         shared.fill_last_reserve()?;
         if let Err(error) = shared.take_reserve() {
-            match error.is_full() {
-                true => shared.note_full(&error),
-                false => return Err(error),
+            if error.is_full() {
+                shared.note_full(&error)
+            } else {
+                return Err(error);
             }
         }
         let epochs_added = shared.committed.read().position().live().len();
@@ -292,9 +293,12 @@ impl Store for DiskStore {
     fn checkpoint(&mut self) -> Result<(), StoreError> {
         let wanted = &self.shared.backup_commit;
         wanted.store(self.commit, Ordering::Release);
-        self.guarded(|store| match store.journal.is_empty() {
-            true => Ok(()),
-            false => store.freeze_if_room(),
+        self.guarded(|store| {
+            if store.journal.is_empty() {
+                Ok(())
+            } else {
+                store.freeze_if_room()
+            }
         })
     }
 

@@ -151,8 +151,9 @@ fn prove(
         in_memory.chain(in_runs).sum::<Result<u64, StoreError>>()
     };
     let counted = keys(tenant.into())?.wrapping_sub(keys(GroupName::of_voids(tenant))?);
-    Ok(match counted == dated {
-        true => latest,
-        false => Earliest::NONE,
+    Ok(if counted == dated {
+        latest
+    } else {
+        Earliest::NONE
     })
 }

@@ -73,9 +73,10 @@ impl NewIds {
         let each = tenants.iter().zip(self.sums.chunks(period.buckets()));
         let each = each.map(|(tenant, sums)| {
             // Only damage that no checksum notices makes a sum negative.
-            let buckets = match is_erased(tenant.as_str()) {
-                true => vec![0; sums.len()],
-                false => Vec::from_iter(sums.iter().map(|sum| u64::try_from(*sum).unwrap_or(0))),
+            let buckets = if is_erased(tenant.as_str()) {
+                vec![0; sums.len()]
+            } else {
+                Vec::from_iter(sums.iter().map(|sum| u64::try_from(*sum).unwrap_or(0)))
             };
             let total = buckets.iter().copied().fold(0, u64::saturating_add);
             Usage {

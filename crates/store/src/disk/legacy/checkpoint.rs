@@ -30,12 +30,13 @@ pub(crate) fn read(files: &dyn Files, manifest: &Manifest) -> Result<LegacyState
     while frames.load()? {
         let mut cursor = Cursor::new(&frames.frame);
         while cursor.remaining() > 0 {
-            let read = match tenants < head.tenants {
-                true => tenant(&mut cursor, manifest.partitioning).map(|(_, count)| {
+            let read = if tenants < head.tenants {
+                tenant(&mut cursor, manifest.partitioning).map(|(_, count)| {
                     items = items.saturating_add(count);
                     tenants += 1;
-                }),
-                false => decode_epoch(&mut cursor, &mut position),
+                })
+            } else {
+                decode_epoch(&mut cursor, &mut position)
             };
             read.ok_or_else(|| frames.bad("a frame has an invalid field"))?;
         }

@@ -71,9 +71,10 @@ impl LegacyRun {
             let bad = || self.file.damaged(at, "a block does not match its checksum");
             self.file.read_at(&mut bytes, at)?;
             let mut cursor = Cursor::new(&bytes);
-            let groups = match is_intact(&bytes, self.foot.run, number) {
-                true => cursor.u32().and_then(|_| cursor.u16()),
-                false => None,
+            let groups = if is_intact(&bytes, self.foot.run, number) {
+                cursor.u32().and_then(|_| cursor.u16())
+            } else {
+                None
             };
             let groups = groups.zip(cursor.u16()).ok_or_else(bad)?.0;
             for _ in 0..groups {
@@ -82,9 +83,10 @@ impl LegacyRun {
                 push(tenant, &hashes)?;
             }
         }
-        match keys == self.foot.keys {
-            true => Ok(()),
-            false => Err(self.file.damaged(0, "the run lacks keys")),
+        if keys == self.foot.keys {
+            Ok(())
+        } else {
+            Err(self.file.damaged(0, "the run lacks keys"))
         }
     }
 }

@@ -47,9 +47,12 @@ impl Ledger {
                 }
                 let number = *number.get_or_insert_with(|| self.add_tenant(tenant.into()));
                 let earliest = self.ids.entry(key.with(number)).or_insert(known);
-                let add = |quarter, ids| match Earliest::at(quarter) == fact {
-                    true => added += ids,
-                    false => *self.totals.entry((number, quarter)).or_default() += ids,
+                let add = |quarter, ids| {
+                    if Earliest::at(quarter) == fact {
+                        added += ids
+                    } else {
+                        *self.totals.entry((number, quarter)).or_default() += ids
+                    }
                 };
                 if earliest.yields_to(fact, add) {
                     *earliest = fact;

@@ -200,9 +200,10 @@ impl Examination {
         let has_readings = run.has_readings().unwrap_or(true);
         for number in run.blocks()..run.blocks() + run.rows.blocks() {
             if let Err(error) = run.read_blocks(number, 1, &mut block) {
-                let what = match records.contains(&(number - run.blocks())) && has_readings {
-                    true => "readings",
-                    false => "only totals, which salvage derives again",
+                let what = if records.contains(&(number - run.blocks())) && has_readings {
+                    "readings"
+                } else {
+                    "only totals, which salvage derives again"
                 };
                 self.note(format_args!("{error}; it had {what}"));
             }

@@ -39,9 +39,10 @@ impl Pieces {
         let is_legacy = Section::LegacyRecords.has(key);
         (is_legacy || Section::Records.has(key)).then_some(())?;
         let tenant = TenantName::new(str::from_utf8(tenant_of(key)).ok()?).ok()?;
-        let prefix = match is_legacy {
-            true => Section::LegacyRecords.prefix(&[tenant.as_str()]),
-            false => Kind::Record.prefix(tenant.as_str()),
+        let prefix = if is_legacy {
+            Section::LegacyRecords.prefix(&[tenant.as_str()])
+        } else {
+            Kind::Record.prefix(tenant.as_str())
         };
         let rest = key.strip_prefix(&prefix[..])?;
         if key == StoredChunk::piece_key(&self.stored.key, self.count) {

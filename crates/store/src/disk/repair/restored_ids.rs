@@ -45,9 +45,10 @@ impl Unfinished<'_> {
             if !erased.hides(group) {
                 needed.push(group, hashes);
             }
-            match needed.is_full(options) {
-                true => self.write_missing(&mut needed, copied),
-                false => Ok(()),
+            if needed.is_full(options) {
+                self.write_missing(&mut needed, copied)
+            } else {
+                Ok(())
             }
         };
         let mut hashes = Vec::new();

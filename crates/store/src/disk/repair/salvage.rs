@@ -136,9 +136,10 @@ fn salvage_runs(
         let filter = filters.make(entry.keys);
         let writer = RunWriter::create(Arc::clone(to), entry.number, filter)?;
         let run = copies.copy(&**from, entry.number, writer)?;
-        match run.keys == 0 && !run.has_rows() {
-            true => to.remove_file(&run::name(entry.number))?,
-            false => copies.runs.push(Arc::new(run)),
+        if run.keys == 0 && !run.has_rows() {
+            to.remove_file(&run::name(entry.number))?
+        } else {
+            copies.runs.push(Arc::new(run))
         }
     }
     let (mut committed, loss) = (copies.committed, copies.intact.loss(&**from, &manifest));
@@ -254,9 +255,10 @@ impl Copies {
             let mut hashes = hashes.to_vec();
             hashes.retain(|hash| journaled.binary_search(hash).is_err());
             buffer.push(tenant, &hashes);
-            match buffer.keys.len() < KEYS_AT_ONCE {
-                true => Ok(()),
-                false => self.write_absent(&mut buffer, &mut writer),
+            if buffer.keys.len() < KEYS_AT_ONCE {
+                Ok(())
+            } else {
+                self.write_absent(&mut buffer, &mut writer)
             }
         })?;
         self.write_absent(&mut buffer, &mut writer)?;
@@ -342,9 +344,10 @@ pub(crate) fn open_segment(
     base: Option<u64>,
 ) -> Result<SegmentReader, StoreError> {
     let reader = SegmentReader::open(files, segment)?;
-    match base.is_none_or(|base| base == reader.next_commit()) {
-        true => Ok(reader),
-        false => Err(reader.bad_end("commits are missing before this segment")),
+    if base.is_none_or(|base| base == reader.next_commit()) {
+        Ok(reader)
+    } else {
+        Err(reader.bad_end("commits are missing before this segment"))
     }
 }
 

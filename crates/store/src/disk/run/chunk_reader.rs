@@ -52,9 +52,10 @@ impl<'r, D: Decoder> ChunkReader<'r, D> {
     }
 
     fn section(&self) -> Section {
-        match self.is_legacy() {
-            true => Section::LegacyRecords,
-            false => self.kind.section(),
+        if self.is_legacy() {
+            Section::LegacyRecords
+        } else {
+            self.kind.section()
         }
     }
 
@@ -90,9 +91,10 @@ impl<'r, D: Decoder> ChunkReader<'r, D> {
     ) -> Result<Option<Arc<D::Output>>, StoreError> {
         if self.tenant.as_ref() != Some(tenant) {
             (self.tenant, self.present) = (Some(tenant.clone()), None);
-            self.prefix = match self.is_legacy() {
-                true => Section::LegacyRecords.prefix(&[tenant.as_str()]),
-                false => self.kind.prefix(tenant.as_str()),
+            self.prefix = if self.is_legacy() {
+                Section::LegacyRecords.prefix(&[tenant.as_str()])
+            } else {
+                self.kind.prefix(tenant.as_str())
             };
         }
         match &self.present {
@@ -119,18 +121,20 @@ impl<'r, D: Decoder> ChunkReader<'r, D> {
             return Ok(None);
         };
         let chunk = self.load(self.row_key(key))?;
-        match self.present.as_ref().and_then(|(_, it)| it.last) == Some(key) {
-            true => Ok(chunk),
-            false => Err(self.rows.bad_row()),
+        if self.present.as_ref().and_then(|(_, it)| it.last) == Some(key) {
+            Ok(chunk)
+        } else {
+            Err(self.rows.bad_row())
         }
     }
 
     fn row_key(&self, key: SortKey) -> Vec<u8> {
         let mut row_key = Vec::with_capacity(self.prefix.len() + size_of::<SortKey>());
         row_key.extend_from_slice(&self.prefix);
-        match self.is_legacy() {
-            true => row_key.extend_from_slice(&key.hash.0),
-            false => put_sort_key(&mut row_key, key),
+        if self.is_legacy() {
+            row_key.extend_from_slice(&key.hash.0);
+        } else {
+            put_sort_key(&mut row_key, key);
         }
         row_key
     }

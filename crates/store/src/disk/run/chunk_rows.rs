@@ -136,9 +136,10 @@ impl StoredChunk {
         };
         let mut cursor = Cursor::new(&self.value);
         cursor.varint()?;
-        let after = match cursor.bool()? {
-            true => Some(take_sort_key(&mut cursor)?),
-            false => None,
+        let after = if cursor.bool()? {
+            Some(take_sort_key(&mut cursor)?)
+        } else {
+            None
         };
         let chunk = decoder.decode(cursor.take(cursor.remaining())?, kind)?;
         // Bounds that do not advance would make a backward read loop.

@@ -73,9 +73,10 @@ impl Filters {
     /// sightings. The filter covers the sightings only if they take a small part of the budget.
     pub(crate) fn make_for(&self, keys: u64, sightings: u64) -> (Arc<RunFilter>, Filtered) {
         let bytes_max = *self.bytes_max.lock() / SIGHTINGS_PART;
-        match sightings == 0 || full_bytes(sightings) <= bytes_max {
-            true => (self.make(keys), Filtered::All),
-            false => (self.make(keys - sightings), Filtered::Ids(Quarter::FIRST)),
+        if sightings == 0 || full_bytes(sightings) <= bytes_max {
+            (self.make(keys), Filtered::All)
+        } else {
+            (self.make(keys - sightings), Filtered::Ids(Quarter::FIRST))
         }
     }
 

@@ -132,9 +132,10 @@ impl Head {
             filtered: latest.map_or(Filtered::All, Filtered::Ids),
             rows,
         };
-        match read.encode(number) == head {
-            true => Ok(read),
-            false => Err(file.damaged(0, "the header is corrupt")),
+        if read.encode(number) == head {
+            Ok(read)
+        } else {
+            Err(file.damaged(0, "the header is corrupt"))
         }
     }
 }

@@ -125,9 +125,10 @@ impl Lookups {
         self.known.clear();
         self.uncached.clear();
         for of_block in self.candidates.chunk_by(is_same_block) {
-            match run.read_cached_block(of_block[0].0, &mut self.block)? {
-                true => note_known(run, &self.block, (asked, of_block), &mut self.known)?,
-                false => self.uncached.extend_from_slice(of_block),
+            if run.read_cached_block(of_block[0].0, &mut self.block)? {
+                note_known(run, &self.block, (asked, of_block), &mut self.known)?
+            } else {
+                self.uncached.extend_from_slice(of_block)
             }
         }
         for of_block in self.uncached.chunk_by(is_same_block) {

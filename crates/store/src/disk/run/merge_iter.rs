@@ -180,9 +180,10 @@ impl MergeIter {
                 self.hashes.push(Reverse((number(hash), at)));
             }
             let is_same = |head: &Reverse<(GroupName, usize)>| head.0.0 == tenant;
-            next = match self.tenants.peek().is_some_and(is_same) {
-                true => self.tenants.pop().map(|Reverse((_, at))| at),
-                false => None,
+            next = if self.tenants.peek().is_some_and(is_same) {
+                self.tenants.pop().map(|Reverse((_, at))| at)
+            } else {
+                None
             };
         }
         (self.tenant, self.last) = (Some(tenant), None);

@@ -347,9 +347,10 @@ impl Run {
         if !self.file.read_cached_at(bytes, block_at(number))? {
             return Ok(false);
         }
-        match block::is_intact(bytes, self.number, number) {
-            true => Ok(true),
-            false => Err(self.bad_block(number)),
+        if block::is_intact(bytes, self.number, number) {
+            Ok(true)
+        } else {
+            Err(self.bad_block(number))
         }
     }
 

@@ -43,9 +43,10 @@ impl RowBlockBuilder {
 
     /// The value size that is guaranteed to fit in the block with this key.
     pub(crate) fn room(&self, key: &[u8]) -> usize {
-        let (used, shared) = match self.is_empty() {
-            true => (HEAD_BYTES, 0),
-            false => (self.bytes.len(), common(&self.key, key)),
+        let (used, shared) = if self.is_empty() {
+            (HEAD_BYTES, 0)
+        } else {
+            (self.bytes.len(), common(&self.key, key))
         };
         BLOCK_BYTES.saturating_sub(used + LENGTHS_BYTES_MAX + key.len() - shared)
     }

@@ -79,9 +79,10 @@ impl<'r> RowReader<'r> {
     #[inline]
     pub(crate) fn advance(&mut self) -> Result<(), StoreError> {
         let block = self.block.unwrap_or_default();
-        match self.is_at_end || self.step(block)? {
-            true => Ok(()),
-            false => self.enter(block + 1),
+        if self.is_at_end || self.step(block)? {
+            Ok(())
+        } else {
+            self.enter(block + 1)
         }
     }
 
@@ -123,9 +124,10 @@ impl<'r> RowReader<'r> {
 impl Run {
     /// The section that holds the run's records, if it has any.
     pub(crate) fn records_section(&self) -> Section {
-        match self.has_chunks {
-            true => Section::Records,
-            false => Section::LegacyRecords,
+        if self.has_chunks {
+            Section::Records
+        } else {
+            Section::LegacyRecords
         }
     }
 

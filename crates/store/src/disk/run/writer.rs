@@ -230,9 +230,10 @@ impl RunWriter {
         let mut index_crc = crc32fast::Hasher::new();
         let mut index_bytes = 0;
         for block in 0..=self.index.blocks() {
-            let entry = match block < self.index.blocks() {
-                true => self.index.encode(block),
-                false => self.rows.encode(),
+            let entry = if block < self.index.blocks() {
+                self.index.encode(block)
+            } else {
+                self.rows.encode()
             };
             index_crc.update(&entry);
             index_bytes += entry.len() as u64;

@@ -59,9 +59,10 @@ impl InMemory {
             (is_older || read.contains(&quarter)).then_some(())?;
             Some(Cell {
                 tenant: place(tenant)?,
-                passed: match is_older {
-                    true => VOIDED,
-                    false => asked.period.passed(quarter) as u16,
+                passed: if is_older {
+                    VOIDED
+                } else {
+                    asked.period.passed(quarter) as u16
                 },
             })
         };

@@ -97,9 +97,10 @@ pub(super) struct Extent {
 impl Extent {
     fn include(&mut self, hash: ItemHash) {
         let hash = number(hash);
-        self.span = match self.span.is_empty() {
-            true => hash..hash + 1,
-            false => self.span.start.min(hash)..self.span.end.max(hash + 1),
+        self.span = if self.span.is_empty() {
+            hash..hash + 1
+        } else {
+            self.span.start.min(hash)..self.span.end.max(hash + 1)
         };
     }
 
@@ -110,9 +111,10 @@ impl Extent {
         let for_speed = self.ids.div_ceil(sizes.ids_near).min(worthwhile);
         let for_table = self.ids.div_ceil(sizes.ids_max);
         let for_copies = self.in_memory.div_ceil(sizes.in_memory_max);
-        match self.needs_sorting(sizes) {
-            true => for_copies.max(THREADS_MAX as u64),
-            false => for_speed.max(for_table).max(for_copies).max(1),
+        if self.needs_sorting(sizes) {
+            for_copies.max(THREADS_MAX as u64)
+        } else {
+            for_speed.max(for_table).max(for_copies).max(1)
         }
     }
 

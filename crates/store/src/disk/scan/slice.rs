@@ -37,9 +37,10 @@ impl Slice {
     /// The index range of the sorted `hashes` that falls within the slice.
     pub(super) fn within(&self, hashes: &[[u8; ITEM_HASH_BYTES]]) -> Range<usize> {
         let before = |end: u128| hashes.partition_point(|hash| number(ItemHash(*hash)) < end);
-        match *self == Self::ALL {
-            true => 0..hashes.len(),
-            false => before(self.0.start)..before(self.0.end),
+        if *self == Self::ALL {
+            0..hashes.len()
+        } else {
+            before(self.0.start)..before(self.0.end)
         }
     }
 }

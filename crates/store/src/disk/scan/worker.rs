@@ -114,9 +114,10 @@ impl<'w> Worker<'w> {
     /// there are far more than planned.
     fn copy(&mut self, tenants: std::ops::Range<usize>, slice: &Slice, may_refuse: bool) -> bool {
         let (copies, extents) = (&mut self.copies, &self.plan.extents);
-        let copies_max = match may_refuse {
-            true => 2 * self.plan.sizes.in_memory_max as usize,
-            false => usize::MAX,
+        let copies_max = if may_refuse {
+            2 * self.plan.sizes.in_memory_max as usize
+        } else {
+            usize::MAX
         };
         copies.clear();
         for memtable in &self.plan.memtables {

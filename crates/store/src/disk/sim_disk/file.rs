@@ -42,9 +42,10 @@ impl RawFile for SimFile {
         let fits = disk.free().min(bytes.saturating_sub(seen));
         let content = &mut disk.contents[self.content];
         content.seen.resize((seen + fits) as usize, 0);
-        match seen + fits < bytes {
-            true => Err(io::ErrorKind::StorageFull.into()),
-            false => Ok(()),
+        if seen + fits < bytes {
+            Err(io::ErrorKind::StorageFull.into())
+        } else {
+            Ok(())
         }
     }
 

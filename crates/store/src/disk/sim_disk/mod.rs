@@ -197,9 +197,10 @@ impl Disk {
         let is_in = |from: u64, len: u64| from <= at && at + bytes <= from + len;
         let mut unsynced = content.unsynced.iter();
         let is_paid = unsynced.any(|(from, other)| is_in(*from, other.len() as u64));
-        let there = match self.is_copying && !is_paid {
-            true => 0,
-            false => (content.seen.len() as u64).saturating_sub(at).min(bytes),
+        let there = if self.is_copying && !is_paid {
+            0
+        } else {
+            (content.seen.len() as u64).saturating_sub(at).min(bytes)
         };
         (there.saturating_add(self.free())).min(bytes)
     }

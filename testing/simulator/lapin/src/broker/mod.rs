@@ -194,9 +194,10 @@ impl Broker {
     fn accessible(&mut self, connection: ConnectionId, name: &str) -> Result<&mut Queue, Refusal> {
         let queue = self.queues.get_mut(name);
         let queue = queue.ok_or_else(|| Refusal::no_queue(name))?;
-        match queue.kind.owner.is_none_or(|owner| owner == connection) {
-            true => Ok(queue),
-            false => Err(Refusal::locked(name)),
+        if queue.kind.owner.is_none_or(|owner| owner == connection) {
+            Ok(queue)
+        } else {
+            Err(Refusal::locked(name))
         }
     }
 

@@ -39,9 +39,10 @@ impl Refusal {
 
     /// The queue exists as one of the other type.
     pub(super) fn other_type(name: &str, is_quorum: bool) -> Self {
-        let (received, current) = match is_quorum {
-            true => ("classic", "quorum"),
-            false => ("quorum", "classic"),
+        let (received, current) = if is_quorum {
+            ("classic", "quorum")
+        } else {
+            ("quorum", "classic")
         };
         let text = format!(
             "PRECONDITION_FAILED - inequivalent arg 'x-queue-type' for queue '{name}' in vhost \

@@ -37,12 +37,11 @@ impl Broker {
             return;
         };
         let mut settled = BTreeMap::new();
-        match is_multiple {
-            true => {
-                let later = channel.unacknowledged.split_off(&tag.saturating_add(1));
-                settled = std::mem::replace(&mut channel.unacknowledged, later);
-            }
-            false => settled.extend(channel.unacknowledged.remove_entry(&tag)),
+        if is_multiple {
+            let later = channel.unacknowledged.split_off(&tag.saturating_add(1));
+            settled = std::mem::replace(&mut channel.unacknowledged, later);
+        } else {
+            settled.extend(channel.unacknowledged.remove_entry(&tag));
         }
         let mut names = BTreeSet::new();
         for (name, life, message) in settled.into_values() {

@@ -162,9 +162,10 @@ fn a_purge_waits_for_an_ingest_that_has_keys_from_before_the_mark() {
         model.commit(&mut store, &[Erase(GONE)]);
         store.purge(Some(&tenant(GONE))).expect("begun");
         assert!(is_running(&store) && !traces(&files).is_empty());
-        match is_finished {
-            true => model.finish_ingest(&mut store, &changes),
-            false => store.abandon_ingest(),
+        if is_finished {
+            model.finish_ingest(&mut store, &changes);
+        } else {
+            store.abandon_ingest();
         }
         assert_purged(&store, &files);
         model.0[GONE].is_erased = false;
