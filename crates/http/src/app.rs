@@ -140,9 +140,14 @@ impl App {
 
     /// When the last complete backup began, as far as this node and its `counters` know.
     pub(crate) fn last_backup_ms(&self, counters: &[CounterInfo]) -> Option<u64> {
-        let statuses = counters.iter().filter_map(|it| it.status.as_ref().ok());
+        let statuses = counters
+            .iter()
+            .filter_map(|counter| counter.status.as_ref().ok());
         let own = self.backups.as_deref().and_then(Backups::last_ms);
-        statuses.filter_map(|it| it.last_backup_ms).chain(own).max()
+        statuses
+            .filter_map(|status| status.last_backup_ms)
+            .chain(own)
+            .max()
     }
 
     /// Whether a tenant is erased, by all that reads have shown so far.

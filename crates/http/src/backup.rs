@@ -229,9 +229,9 @@ async fn plan(State(backups): State<Arc<Backups>>) -> Result<Response, Problem> 
         }
     };
     let mut stores = Vec::new();
-    for (number, counters) in (0..).zip(join_all(parts.iter().map(|it| it.counters())).await) {
+    for (number, counters) in (0..).zip(join_all(parts.iter().map(|part| part.counters())).await) {
         for counter in counters {
-            if counter.url.is_some() && counter.status.is_ok_and(|it| it.is_whole()) {
+            if counter.url.is_some() && counter.status.is_ok_and(|status| status.is_whole()) {
                 stores.push(PlannedStore {
                     counter: counter.name,
                     partition: Partition(number),

@@ -154,7 +154,8 @@ impl NodeSample {
     fn growth(&self, before: &Self, value: fn(&CounterSample) -> Option<u64>) -> Option<u64> {
         over_partitions(self.counters.iter().filter_map(|now| {
             let mut before = before.counters.iter();
-            let before = before.find(|it| it.partition == now.partition && it.name == now.name)?;
+            let before = before
+                .find(|earlier| earlier.partition == now.partition && earlier.name == now.name)?;
             Some((
                 now.partition,
                 Some(value(now)?.checked_sub(value(before)?)?),
@@ -237,7 +238,7 @@ mod tests {
         let counters = [status("c1", 100, 500), status("c2", 90, 3)];
         let first = NodeSample::new(
             begun,
-            counters.iter().map(|it| (None, Some(it))),
+            counters.iter().map(|status| (None, Some(status))),
             &rendered(1_000, 7, 9),
         );
         let at = begun + Duration::from_secs(2);
@@ -249,7 +250,7 @@ mod tests {
         ];
         let second = NodeSample::new(
             at,
-            counters.iter().map(|it| (None, Some(it))),
+            counters.iter().map(|status| (None, Some(status))),
             &rendered(1_400, 57, 59),
         );
         let point = second.since(&first, 5);
@@ -278,7 +279,7 @@ mod tests {
             };
             let counters: Vec<_> = ["c1", "c2"].into_iter().zip(items).map(status).collect();
             let at = begun + Duration::from_secs(second);
-            NodeSample::new(at, counters.iter().map(|it| (None, Some(it))), "")
+            NodeSample::new(at, counters.iter().map(|status| (None, Some(status))), "")
         };
         let (full, erased) = (reading(0, &[900]), reading(1, &[10]));
         assert_eq!(erased.since(&full, 1).new, 0.0);

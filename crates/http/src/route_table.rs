@@ -74,7 +74,9 @@ impl<S: Clone + Send + Sync + 'static> RouteTable<S> {
                 (Method::PATCH, &item.patch),
                 (Method::DELETE, &item.delete),
             ];
-            let methods = operations.into_iter().filter(|(_, it)| it.is_some());
+            let methods = operations
+                .into_iter()
+                .filter(|(_, operation)| operation.is_some());
             let known = self.paths.entry(path.clone()).or_default();
             known.extend(methods.map(|(method, _)| (method, route)));
         }
@@ -158,10 +160,12 @@ impl RouteIndex {
         let found = self.0.at(path).ok();
         let route_of = |method: &Method| {
             let mut methods = found.as_ref()?.value.iter();
-            methods.find(|(it, _)| it == method).map(|(_, it)| *it)
+            methods
+                .find(|(known, _)| known == method)
+                .map(|(_, route)| *route)
         };
         if let Some(route) = route_of(method) {
-            let first = found.and_then(|it| it.params.iter().next());
+            let first = found.and_then(|matched| matched.params.iter().next());
             return (route, first.map_or("", |(_, value)| value));
         }
         match route_of(&Method::GET) {
@@ -181,7 +185,7 @@ impl<S> RouteTable<S> {
         let routes = self.paths.iter().flat_map(|(path, methods)| {
             let open = methods
                 .iter()
-                .filter(|(_, it)| it.needed == Needed::Nothing);
+                .filter(|(_, route)| route.needed == Needed::Nothing);
             open.map(move |(method, _)| format!("{method} {path}"))
         });
         routes.collect()

@@ -150,9 +150,14 @@ mod tests {
         for _ in 0..SHARE_READS_MAX {
             held.push(admit("a").await.expect("a permit"));
         }
-        assert_eq!(admit("b").await.map(|it| it.0), Some(5 * second));
         assert_eq!(
-            admit_for("a", Lane::Totals).await.map(|it| it.0),
+            admit("b").await.map(|admitted| admitted.0),
+            Some(5 * second)
+        );
+        assert_eq!(
+            admit_for("a", Lane::Totals)
+                .await
+                .map(|admitted| admitted.0),
             Some(5 * second)
         );
         assert!(admit("a").await.is_none());
@@ -161,7 +166,7 @@ mod tests {
             held.clear();
         };
         let (admitted, ()) = tokio::join!(admit("a"), end);
-        assert_eq!(admitted.map(|it| it.0), Some(4 * second));
+        assert_eq!(admitted.map(|admitted| admitted.0), Some(4 * second));
         admit("c").await;
         assert_eq!(reads.shares.lock().len(), 1, "idle shares are forgotten");
     }

@@ -362,10 +362,10 @@ impl CounterAnswer {
         self.last_seen_ms = Some(now_ms());
         self.redeliveries = Some(status.redeliveries);
         self.snapshots = Some(status.snapshots);
-        self.conflicting_readings = Some(status.conflicts).filter(|it| *it > 0);
+        self.conflicting_readings = Some(status.conflicts).filter(|count| *count > 0);
         self.forks = Some(status.forks);
         self.disk_bytes = Some(status.disk_bytes);
         self.memory_bytes = Some(status.memory_bytes);
-        self.memory_wanted_bytes = Some(status.memory_wanted_bytes).filter(|it| *it > 0);
+        self.memory_wanted_bytes = Some(status.memory_wanted_bytes).filter(|bytes| *bytes > 0);
     }
 }

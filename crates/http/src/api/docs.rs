@@ -91,10 +91,14 @@ fn to_json(mut description: openapi::OpenApi) -> String {
     const NAME: &str = "application/json";
     const FIRST: &str = "!application/json";
     for path in description.paths.paths.values_mut() {
-        let body = path.post.as_mut().and_then(|it| it.request_body.as_mut());
+        let body = path
+            .post
+            .as_mut()
+            .and_then(|post| post.request_body.as_mut());
         if let Some(RefOr::T(body)) = body {
             let json = body.content.remove(NAME);
-            body.content.extend(json.map(|it| (FIRST.to_owned(), it)));
+            body.content
+                .extend(json.map(|content| (FIRST.to_owned(), content)));
         }
     }
     // Their own method: serializing here would compile all of their types' code again.
@@ -145,7 +149,10 @@ mod tests {
 
     /// `value` and all values in it.
     fn nested(value: &Value) -> Vec<&Value> {
-        let members = value.as_object().into_iter().flat_map(|it| it.values());
+        let members = value
+            .as_object()
+            .into_iter()
+            .flat_map(|object| object.values());
         let inner = members.chain(value.as_array().into_iter().flatten());
         inner.flat_map(nested).chain([value]).collect()
     }
@@ -156,7 +163,7 @@ mod tests {
         let description = description();
         for schema in nested(&description) {
             let properties = schema["properties"].as_object().into_iter();
-            for property in properties.flat_map(|it| it.values()) {
+            for property in properties.flat_map(|object| object.values()) {
                 assert_ne!(property["type"], "null", "a null property: {schema}");
             }
             let members = &schema["additionalProperties"];
@@ -164,7 +171,8 @@ mod tests {
             let choices = schema["oneOf"].as_array().map_or(&[][..], Vec::as_slice);
             for choice in choices {
                 let element = &choice["items"]["$ref"];
-                let twice = element.is_string() && choices.iter().any(|it| it["$ref"] == *element);
+                let twice =
+                    element.is_string() && choices.iter().any(|other| other["$ref"] == *element);
                 assert!(!twice, "a schema beside an array of it: {schema}");
             }
         }

@@ -259,7 +259,9 @@ pub(crate) fn reasons(app: &App, counters: &[CounterInfo]) -> (Option<String>, O
         for counter in counters.iter().filter(|counter| keeps_up(counter)) {
             down.remove(&counter.partition);
         }
-        let theirs = counters.iter().filter(|it| down.contains(&it.partition));
+        let theirs = counters
+            .iter()
+            .filter(|counter| down.contains(&counter.partition));
         if down.is_empty() {
             Ok(())
         } else {

@@ -171,8 +171,8 @@ impl MeterReads<'_> {
     /// Reads a page that all partitions can build at once.
     async fn shrunk_page(self, asked: &PageOf, options: &mut ReadOptions) -> Result<Held, Problem> {
         let partitions = self.partitions();
-        let [small, large] =
-            [UNWEIGHED_BYTES_MAX, SHARE_BYTES_MAX].map(|it| shrunk(asked, partitions, it));
+        let [small, large] = [UNWEIGHED_BYTES_MAX, SHARE_BYTES_MAX]
+            .map(|bytes_max| shrunk(asked, partitions, bytes_max));
         let bytes = page_bytes(&large, partitions);
         let is_unweighed = page_bytes(&small, partitions) <= UNWEIGHED_BYTES_MAX;
         let is_first_of_one = asked.limits().0 == 1 && asked.after.is_none();
@@ -220,8 +220,9 @@ impl MeterReads<'_> {
         {
             return Err(Problem::older_counter(why));
         }
-        let scans =
-            |it: &PageOf| !it.aggregate.adds() || !it.by.is_empty() || !it.filter.is_empty();
+        let scans = |page: &PageOf| {
+            !page.aggregate.adds() || !page.by.is_empty() || !page.filter.is_empty()
+        };
         let is_scan =
             matches!(question, MeterQuestion::List(_)) || question.page().is_some_and(scans);
         let query = MeterQuery {

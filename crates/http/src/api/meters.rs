@@ -240,11 +240,11 @@ impl<'a> Writer<'a> {
         let names = || self.asked.by.iter().map(String::as_str);
         let groups = cells
             .into_iter()
-            .flat_map(|it| &it.groups)
+            .flat_map(|cells| &cells.groups)
             .map(|(key, cells)| {
                 let texts = key
                     .iter()
-                    .map(|it| Some(it.as_str()).filter(|it| !it.is_empty()));
+                    .map(|text| Some(text.as_str()).filter(|text| !text.is_empty()));
                 MeterGroup {
                     dimensions: names().zip(texts).collect(),
                     measured: self.measured(cells),
@@ -284,7 +284,7 @@ pub(crate) async fn get_meter(
     let spans = vec![TenantSpan::One(tenant.clone())];
     let mut asked = page_of(spans, &meter, &schedule, &params)?;
     asked.limits.0 = 1;
-    if (asked.after.as_ref()).is_some_and(|it| it.tenant != tenant || it.group.is_none()) {
+    if (asked.after.as_ref()).is_some_and(|end| end.tenant != tenant || end.group.is_none()) {
         return Err(meter_query::wrong_cursor());
     }
     let reads = MeterReads {
@@ -305,14 +305,14 @@ pub(crate) async fn get_meter(
     let answer = MeterAnswer {
         tenant: &name,
         erased: cells.is_none() && app.is_erased(&name).await,
-        measured: writer.measured(cells.map_or(&[], |it| &it.buckets)),
+        measured: writer.measured(cells.map_or(&[], |cells| &cells.buckets)),
         groups: writer.groups(cells),
         frame: MeterFrame {
             meter: &meter,
             measure: asked.aggregate.as_str(),
             of: asked.distinct.as_ref().map(|of| &*of.name),
             tz: schedule.zone_name(),
-            next_cursor: page.end.as_ref().map(|it| it.cursor()),
+            next_cursor: page.end.as_ref().map(|end| end.cursor()),
             exact: read.exact,
             missing_partitions: read.missing.iter().copied().collect(),
             warnings: warnings(&schedule, &unknown),
@@ -366,9 +366,14 @@ pub(crate) async fn get_meter_run(
         boundaries: &schedule.boundaries(),
     };
     let tenants = read.value.page.tenants.iter().map(|(tenant, cells)| {
-        let continued = asked.after.as_ref().is_some_and(|it| it.tenant == *tenant);
+        let continued = asked
+            .after
+            .as_ref()
+            .is_some_and(|end| end.tenant == *tenant);
         let measured = (!continued).then(|| writer.measured(&cells.buckets));
-        let (total, buckets) = measured.map(|it| (it.total, it.buckets)).unzip();
+        let (total, buckets) = measured
+            .map(|measured| (measured.total, measured.buckets))
+            .unzip();
         TenantMeter {
             tenant: tenant.as_str(),
             continued,
@@ -384,7 +389,7 @@ pub(crate) async fn get_meter_run(
             measure: asked.aggregate.as_str(),
             of: asked.distinct.as_ref().map(|of| &*of.name),
             tz: schedule.zone_name(),
-            next_cursor: read.value.page.end.as_ref().map(|it| it.cursor()),
+            next_cursor: read.value.page.end.as_ref().map(|end| end.cursor()),
             exact: read.exact,
             missing_partitions: read.missing.iter().copied().collect(),
             warnings: warnings(&schedule, &unknown),

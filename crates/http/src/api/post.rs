@@ -336,8 +336,8 @@ impl<'a> Post<'a> {
             options.parse(body, &mut permit, &mut self.findings)?
         } else {
             let validity = Validity::now(self.app, self.grant, head.partial);
-            validity.apply(&mut permit, &mut self.findings, |it| {
-                of_headers(headers, it)
+            validity.apply(&mut permit, &mut self.findings, |rules| {
+                of_headers(headers, rules)
             })?
         };
         Ok(Parsed {
@@ -397,10 +397,10 @@ impl<'a> Post<'a> {
         let answer = Accepted {
             accepted: items.count,
             new,
-            conflicting: misses.map(|it| it.conflicting),
-            voided: misses.map(|it| it.voided),
-            outranked: misses.map(|it| it.outranked),
-            after: token.as_ref().and_then(|it| earlier.merged_with(it)),
+            conflicting: misses.map(|misses| misses.conflicting),
+            voided: misses.map(|misses| misses.voided),
+            outranked: misses.map(|misses| misses.outranked),
+            after: token.as_ref().and_then(|token| earlier.merged_with(token)),
             token,
             errors: partial.then_some(items.left_out),
             warnings: self.findings.warnings(),
@@ -418,9 +418,13 @@ fn named(
     layout: Box<Layout>,
 ) -> Result<(Content, Option<Packing>), Problem> {
     let (timing, format, packing) = match declared {
-        Some((Content::Items(format), it)) => (Timing::Undated, format, it),
-        Some((Content::Dated(Dated::Items(format)), it)) => (Timing::Now(now()), format, it),
-        Some((Content::Dated(Dated::Events(format)), it)) => (Timing::Own(now()), format, it),
+        Some((Content::Items(format), packing)) => (Timing::Undated, format, packing),
+        Some((Content::Dated(Dated::Items(format)), packing)) => {
+            (Timing::Now(now()), format, packing)
+        }
+        Some((Content::Dated(Dated::Events(format)), packing)) => {
+            (Timing::Own(now()), format, packing)
+        }
         _ => {
             return Err(Problem::invalid_parameter(OWN_ATTRIBUTES));
         }

@@ -73,7 +73,9 @@ impl ReadingBody {
     /// Whether a path leads into the `data` of a CloudEvent.
     fn reads_data(&self) -> bool {
         let named = self.mapping.values.iter().chain(&self.mapping.dimensions);
-        let mut paths = named.map(|it| &it.1).chain(&self.mapping.revision_field);
+        let mut paths = named
+            .map(|(_, path)| path)
+            .chain(&self.mapping.revision_field);
         paths.any(|path| path.split('.').next() == Some("data"))
     }
 
@@ -93,7 +95,7 @@ impl ReadingBody {
         let event = self
             .attributes
             .as_ref()
-            .map(|it| structured(it, data))
+            .map(|attributes| structured(attributes, data))
             .transpose()?;
         let body = event.as_ref().map_or(body, String::as_bytes);
         parse_readings(reading, self.dated, body, items_max, rules)

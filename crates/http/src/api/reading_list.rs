@@ -184,8 +184,8 @@ fn list_of(
         let detail = format!("meter may be given {METERS_MAX} times.");
         return Err(Problem::invalid_parameter(detail));
     }
-    let meter = |it| meter_query::name("A meter", it).map(str::to_owned);
-    let after = |it| EntryKey::of_cursor(it, order).ok_or_else(meter_query::wrong_cursor);
+    let meter = |meter| meter_query::name("A meter", meter).map(str::to_owned);
+    let after = |cursor| EntryKey::of_cursor(cursor, order).ok_or_else(meter_query::wrong_cursor);
     let limit = params.number("limit", 1, ENTRIES_MAX as u64)?;
     Ok(ListOf {
         tenant,
@@ -194,7 +194,7 @@ fn list_of(
         filter: meter_query::filter(params)?,
         order,
         after: params.one("cursor")?.map(after).transpose()?,
-        limit: limit.map_or(LIMIT_DEFAULT, |it| it as usize),
+        limit: limit.map_or(LIMIT_DEFAULT, |limit| limit as usize),
         bytes_max: ENTRIES_BYTES_MAX,
     })
 }
@@ -236,7 +236,7 @@ pub(crate) async fn get_readings(
         tenant: &name,
         erased: page.is_blank() && app.is_erased(&name).await,
         readings: &page.entries,
-        next_cursor: page.end.as_ref().map(|it| it.cursor(asked.order)),
+        next_cursor: page.end.as_ref().map(|end| end.cursor(asked.order)),
         exact: read.exact,
         missing_partitions: read.missing.iter().copied().collect(),
         warnings: Vec::from_iter(warning),

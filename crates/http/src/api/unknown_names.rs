@@ -12,10 +12,14 @@ use headcount_model::{MeterPage, MeterQuestion, Metered, PageOf, TenantSpan};
 /// Whether the page proves that the meter and all dimensions exist.
 fn shows_all_names(asked: &PageOf, page: &MeterPage) -> bool {
     let tenants = || page.tenants.values();
-    let has_readings = || tenants().flat_map(|it| &it.buckets).any(Option::is_some);
+    let has_readings = || {
+        tenants()
+            .flat_map(|cells| &cells.buckets)
+            .any(Option::is_some)
+    };
     let is_grouped = |at: usize| {
-        let mut groups = tenants().flat_map(|it| &it.groups);
-        groups.any(|(texts, _)| texts.get(at).is_some_and(|it| !it.is_empty()))
+        let mut groups = tenants().flat_map(|cells| &cells.groups);
+        groups.any(|(texts, _)| texts.get(at).is_some_and(|text| !text.is_empty()))
     };
     let mut filters = asked.filter.values();
     !page.tenants.is_empty()
@@ -26,26 +30,29 @@ fn shows_all_names(asked: &PageOf, page: &MeterPage) -> bool {
 
 fn nearest<'n>(name: &str, known: impl Iterator<Item = &'n String>) -> Option<&'n String> {
     let name = name.to_lowercase();
-    known.min_by_key(|it| strsim::osa_distance(&name, &it.to_lowercase()))
+    known.min_by_key(|candidate| strsim::osa_distance(&name, &candidate.to_lowercase()))
 }
 
 /// If the tenants have no names of the kind, there is one only where that hides readings.
 fn warnings_by(asked: &PageOf, names: &BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
     let meter = &asked.meter;
     let Some(dimensions) = names.get(meter) else {
-        let warning =
-            |it| format!("No selected tenant has the meter {meter:?}. The nearest is {it:?}.");
+        let warning = |suggestion| {
+            format!("No selected tenant has the meter {meter:?}. The nearest is {suggestion:?}.")
+        };
         return Vec::from_iter(nearest(meter, names.keys()).map(warning));
     };
     let counted = asked.distinct.as_ref().map(|of| &of.name);
     let used = BTreeSet::from_iter(asked.by.iter().chain(asked.filter.keys()).chain(counted));
-    let unknown = used.into_iter().filter(|it| !dimensions.contains(*it));
+    let unknown = used.into_iter().filter(|name| !dimensions.contains(*name));
     let warning = |name: &String| {
         let lack = format!("No selected tenant has the dimension {name:?} in the meter {meter:?}.");
         match nearest(name, dimensions.iter()) {
             Some(nearest) => Some(format!("{lack} The nearest is {nearest:?}.")),
             None if counted == Some(name) => Some(lack),
-            None => (asked.filter.get(name)).and_then(|it| (!it.contains("")).then_some(lack)),
+            None => {
+                (asked.filter.get(name)).and_then(|texts| (!texts.contains("")).then_some(lack))
+            }
         }
     };
     unknown.filter_map(warning).collect()

@@ -88,10 +88,11 @@ impl ToSchema for MeasureParam {}
 impl PartialSchema for MeasureParam {
     fn schema() -> RefOr<Schema> {
         let all = || Measure::ALL.iter();
-        let meanings = all().map(|it| format!("`{}`: {}.", it.as_str(), it.meaning()));
+        let meanings =
+            all().map(|measure| format!("`{}`: {}.", measure.as_str(), measure.meaning()));
         ObjectBuilder::new()
             .schema_type(Type::String)
-            .enum_values(Some(all().map(|it| it.as_str())))
+            .enum_values(Some(all().map(|measure| measure.as_str())))
             .description(Some(Vec::from_iter(meanings).join(" ")))
             .into()
     }
@@ -310,7 +311,8 @@ impl Question {
     fn parse(params: &QueryParams) -> Result<Self, Problem> {
         let measure = params.one("measure")?;
         let Some(measure) = measure.map_or(Some(Measure::default()), Measure::named) else {
-            let names = Vec::from_iter(Measure::ALL.iter().map(|it| it.as_str())).join(" or ");
+            let names =
+                Vec::from_iter(Measure::ALL.iter().map(|measure| measure.as_str())).join(" or ");
             return Err(Problem::invalid_parameter(format!(
                 "measure must be {names}."
             )));

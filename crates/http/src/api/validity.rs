@@ -24,7 +24,10 @@ impl Validity {
     /// The rules at this moment, at which the whole body must have arrived.
     #[inline]
     pub(super) fn now(app: &App, grant: &Grant, partial: bool) -> Self {
-        let erased = app.coordinator.erased().map(|it| (it, grant.clone()));
+        let erased = app
+            .coordinator
+            .erased()
+            .map(|erased| (erased, grant.clone()));
         Self { partial, erased }
     }
 

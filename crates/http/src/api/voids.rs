@@ -115,7 +115,7 @@ pub(super) async fn void_one(
     if app
         .coordinator
         .erased()
-        .is_some_and(|it| it.hides(&void.tenant))
+        .is_some_and(|erased| erased.hides(&void.tenant))
     {
         let error = ItemError {
             index: 0,

@@ -58,7 +58,12 @@ pub(crate) struct Voids {
 impl Voids {
     pub(crate) fn of(groups: &[TenantItems]) -> Self {
         let first = groups.iter().take(TENANTS_MAX);
-        let each = first.map(|it| (it.tenant.tenant().as_str().to_owned(), it.hashes.len()));
+        let each = first.map(|group| {
+            (
+                group.tenant.tenant().as_str().to_owned(),
+                group.hashes.len(),
+            )
+        });
         Self {
             ids: item_count(groups),
             tenants: each.collect(),

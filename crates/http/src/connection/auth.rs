@@ -92,7 +92,8 @@ pub(crate) async fn check(
     let caller = caller.inspect(|caller| caller.set_known());
     let (method, path) = (request.method(), request.uri().path());
     let operator = caller.filter(|_| OPERATORS_PATHS.contains(&path));
-    let audited = operator.map(|it| Audited::new(it, "operator".into(), method, path.into()));
+    let audited =
+        operator.map(|caller| Audited::new(caller, "operator".into(), method, path.into()));
     let response = next.run(request).await;
     if let Some(audited) = audited {
         audited.answered(response.status());

@@ -77,7 +77,7 @@ impl Caller {
     /// Whether a request may be from a foreign page, by DNS rebinding.
     pub(crate) fn may_be_rebound(&self, heads: &Headers<'_>) -> bool {
         let connection = self.0.as_ref();
-        connection.is_some_and(|it| it.terms.access.may_be_rebound(heads))
+        connection.is_some_and(|connection| connection.terms.access.may_be_rebound(heads))
     }
 
     /// Checks whether a request is allowed. A request with the same `Host` as an earlier one that
@@ -114,7 +114,7 @@ impl Caller {
     pub(crate) fn note_grant(&self, grant: Option<&Grant>, keys: &Keys) {
         let Some(connection) = &self.0 else { return };
         match (
-            grant.filter(|it| it.key().is_some()),
+            grant.filter(|grant| grant.key().is_some()),
             connection.grant.get(),
         ) {
             (Some(grant), None) => {

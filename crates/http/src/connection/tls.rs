@@ -109,7 +109,11 @@ impl Certificate {
     #[must_use]
     pub fn expires_ms(&self) -> Option<u64> {
         let (present, now_ms) = (self.0.read(), now_ms());
-        let above = present.above_ms.iter().copied().filter(|it| *it >= now_ms);
+        let above = present
+            .above_ms
+            .iter()
+            .copied()
+            .filter(|expiry_ms| *expiry_ms >= now_ms);
         above.chain(present.expires_ms).min()
     }
 
@@ -118,7 +122,7 @@ impl Certificate {
     #[must_use]
     pub fn expired_above_ms(&self) -> Option<u64> {
         let earliest = self.0.read().above_ms.iter().copied().min();
-        earliest.filter(|it| *it < now_ms())
+        earliest.filter(|expiry_ms| *expiry_ms < now_ms())
     }
 
     /// Checks that the present time is within the periods of validity of a chain's first
@@ -157,12 +161,13 @@ fn issuer_path<'a>(
     let issuer = |issued: &&'a CertificateDer<'a>| {
         let parsed = EndEntityCert::try_from(*issued).ok()?;
         let has_issued = |other: &&'a CertificateDer<'a>| {
-            EndEntityCert::try_from(*other).is_ok_and(|it| it.subject() == parsed.issuer())
+            EndEntityCert::try_from(*other)
+                .is_ok_and(|candidate| candidate.subject() == parsed.issuer())
         };
         chain
             .iter()
             .filter(has_issued)
-            .max_by_key(|it| expires_ms(it))
+            .max_by_key(|candidate| expires_ms(candidate))
     };
     // A self-signed one is its own issuer, without end.
     std::iter::successors(chain.first(), issuer).take(chain.len())

@@ -151,7 +151,7 @@ impl Ledger {
         tally: &FlaggedCount,
         now: Instant,
     ) -> Option<FlaggedCount> {
-        let is_due = |last: Option<Instant>| last.is_none_or(|it| now - it >= LINE_EVERY);
+        let is_due = |last: Option<Instant>| last.is_none_or(|last| now - last >= LINE_EVERY);
         if is_due(self.swept) {
             self.entries.retain(|_, (_, last)| now - *last < KEPT);
             self.swept = Some(now);
@@ -217,7 +217,7 @@ mod tests {
             key: None,
         };
         let due = ledger.add(subject, &FlaggedCount::of_items(items, None), now);
-        due.map(|it| it.items)
+        due.map(|count| count.items)
     }
 
     #[test]
@@ -239,14 +239,14 @@ mod tests {
         let rows = ledger.rows(Viewer(None), start);
         assert_eq!(rows.len(), ENTRIES_MAX + 1);
         assert_eq!(
-            rows.iter().map(|it| it.items).sum::<u64>(),
+            rows.iter().map(|row| row.items).sum::<u64>(),
             2 * ENTRIES_MAX as u64
         );
         assert_eq!(ledger.rows(Viewer(None), start + KEPT), []);
         add(&mut ledger, "new", 1, start + KEPT);
         let rows = ledger.rows(Viewer(None), start + KEPT);
         assert_eq!(
-            Vec::from_iter(rows.iter().map(|it| it.tenant.as_deref())),
+            Vec::from_iter(rows.iter().map(|row| row.tenant.as_deref())),
             [Some("new")]
         );
     }

@@ -60,7 +60,9 @@ impl Flagged {
             (Outcome::LeftOut, Reason::INVALID),
             (Outcome::Warned, Reason::DOUBTFUL),
         ] {
-            reasons.iter().for_each(|it| count_items(outcome, *it, 0));
+            reasons
+                .iter()
+                .for_each(|reason| count_items(outcome, *reason, 0));
         }
         for reason in [KEY, PARAMETER, BODY, TOO_LARGE] {
             count_posts(reason, 0);
@@ -118,10 +120,12 @@ impl Flagged {
     fn note_all(&self, grant: &Grant, outcome: Outcome, findings: &ByReason) {
         for (reason, finding) in findings.iter() {
             for (name, (items, field)) in &finding.tenants {
-                let tenant =
-                    Some(name.as_str()).filter(|it| grant.key().is_none_or(|key| key.allows(it)));
-                let tally =
-                    FlaggedCount::of_items(*items, field.as_deref().filter(|it| is_harmless(it)));
+                let tenant = Some(name.as_str())
+                    .filter(|name| grant.key().is_none_or(|key| key.allows(name)));
+                let tally = FlaggedCount::of_items(
+                    *items,
+                    field.as_deref().filter(|field| is_harmless(field)),
+                );
                 self.note(grant, outcome, reason, tenant, tally);
             }
             self.note(
@@ -191,5 +195,5 @@ fn is_harmless(field: &str) -> bool {
     let words = field.strip_prefix('@').unwrap_or(field);
     words
         .bytes()
-        .all(|it| it.is_ascii_alphabetic() || b"_-.".contains(&it))
+        .all(|byte| byte.is_ascii_alphabetic() || b"_-.".contains(&byte))
 }

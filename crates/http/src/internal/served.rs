@@ -42,7 +42,11 @@ impl ServedCounters {
     /// Whether there is none, not even a former one.
     pub(crate) fn is_empty(&self) -> bool {
         let served = self.0.read();
-        served.present.is_empty() && served.former.iter().all(|it| it.strong_count() == 0)
+        served.present.is_empty()
+            && served
+                .former
+                .iter()
+                .all(|counter| counter.strong_count() == 0)
     }
 
     pub(crate) fn named(&self, name: &[u8]) -> Option<Arc<dyn Peer>> {

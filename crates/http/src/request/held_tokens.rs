@@ -21,7 +21,7 @@ pub(crate) struct HeldTokens(Vec<Token>);
 impl HeldTokens {
     pub(crate) fn of(headers: &HeaderMap) -> Self {
         let values = headers.get_all(HEADER).into_iter();
-        let mut texts = values.flat_map(|it| it.to_str().unwrap_or_default().split(','));
+        let mut texts = values.flat_map(|header| header.to_str().unwrap_or_default().split(','));
         let tokens = texts.by_ref().take(TOKENS_MAX);
         let tokens = tokens.map(|text| Token::decode(text.trim())).collect();
         match (tokens, texts.next()) {
@@ -35,7 +35,7 @@ impl HeldTokens {
         let Self(held) = self;
         (!held.is_empty()).then(|| {
             let mut merged = Token::merged(held.into_iter().chain([token.clone()]));
-            merged.sort_by_key(|it| it.epoch == token.epoch);
+            merged.sort_by_key(|other| other.epoch == token.epoch);
             merged
         })
     }

@@ -93,17 +93,22 @@ pub(crate) fn page_of(
     params: &QueryParams,
 ) -> Result<PageOf, Problem> {
     let (aggregate, distinct) = measure(params)?;
-    let by = params.one("by")?.into_iter().flat_map(|it| it.split(','));
-    let by = by.map(|it| name("A dimension in by", it).map(str::to_owned));
+    let by = params
+        .one("by")?
+        .into_iter()
+        .flat_map(|list| list.split(','));
+    let by = by.map(|dimension| name("A dimension in by", dimension).map(str::to_owned));
     let by = by.collect::<Result<Vec<_>, _>>()?;
     if by.len() > DIMENSIONS_MAX || BTreeSet::from_iter(&by).len() < by.len() {
         return Err(invalid(format!(
             "by may name {DIMENSIONS_MAX} dimensions, each once"
         )));
     }
-    let limit = params.number("limit", 1, LIMIT_MAX)?.map(|it| it as usize);
+    let limit = params
+        .number("limit", 1, LIMIT_MAX)?
+        .map(|limit| limit as usize);
     let mut instants_ms = schedule.boundaries_ms();
-    if (instants_ms.iter()).all(|it| Quarter::of_ms(*it).start_ms() == *it) {
+    if (instants_ms.iter()).all(|time_ms| Quarter::of_ms(*time_ms).start_ms() == *time_ms) {
         instants_ms.clear();
     }
     Ok(PageOf {
@@ -116,10 +121,10 @@ pub(crate) fn page_of(
         filter: filter(params)?,
         after: params
             .one("cursor")?
-            .map(|it| page_end(it, by.len()))
+            .map(|cursor| page_end(cursor, by.len()))
             .transpose()?,
         by,
-        limits: limit.map_or(LIMITS_DEFAULT, |it| (it.min(TENANTS_MAX), it)),
+        limits: limit.map_or(LIMITS_DEFAULT, |limit| (limit.min(TENANTS_MAX), limit)),
     })
 }
 

@@ -97,7 +97,9 @@ impl AccessLimits {
         let (name, _) = split_port(host);
         let name = name.strip_suffix('.').unwrap_or(name);
         let is_address = |text: &str| text.parse::<IpAddr>().is_ok();
-        let bare = name.strip_prefix('[').and_then(|it| it.strip_suffix(']'));
+        let bare = name
+            .strip_prefix('[')
+            .and_then(|rest| rest.strip_suffix(']'));
         let is_under_localhost = || {
             let (_, last) = name.rsplit_once('.').unwrap_or_default();
             last.eq_ignore_ascii_case(LOCALHOST)

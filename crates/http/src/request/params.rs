@@ -251,7 +251,9 @@ impl QueryParams {
     /// Returns the zone that `tz` names.
     pub(crate) fn zone(&self) -> Result<Option<TimeZone>, Problem> {
         // A URL turns the + of Etc/GMT+5 into a space.
-        let named = self.one("tz")?.map(|it| zone(&it.replace("GMT ", "GMT+")));
+        let named = self
+            .one("tz")?
+            .map(|name| zone(&name.replace("GMT ", "GMT+")));
         let invalid = |error| Problem::invalid_parameter(format!("tz {error}."));
         named.transpose().map_err(invalid)
     }

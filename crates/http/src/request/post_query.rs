@@ -81,11 +81,11 @@ impl PostQuery {
             return Ok(Self::default());
         }
         let query = QueryParams::parse(raw)?;
-        query.only(known).map_err(|it| {
+        query.only(known).map_err(|problem| {
             match (query.only(EVENTS_PARAMS), query.only(READINGS_PARAMS)) {
-                (Ok(()), _) => it.with_hint("Only POST /events reads times."),
-                (_, Ok(())) => it.with_hint("Only POST /readings sums amounts."),
-                _ => it,
+                (Ok(()), _) => problem.with_hint("Only POST /events reads times."),
+                (_, Ok(())) => problem.with_hint("Only POST /readings sums amounts."),
+                _ => problem,
             }
         })?;
         let mapping = Mapping {
@@ -115,7 +115,7 @@ fn named_paths(
     most: usize,
 ) -> Result<Vec<(String, String)>, Problem> {
     let mut all = Vec::<(String, String)>::new();
-    for given in query.all(param).flat_map(|it| it.split(',')) {
+    for given in query.all(param).flat_map(|list| list.split(',')) {
         let last = given.rsplit('.').next().unwrap_or_default();
         let (name, path) = given.split_once('=').unwrap_or((last, given));
         let name = meter_query::name(&format!("Each [NAME=]PATH in {param}"), name)?;

@@ -60,6 +60,6 @@ impl Routes {
         let response = answered.unwrap_or_else(|never| match never {});
         let status = response.status().as_u16();
         let body = response.into_body().collect().await;
-        (status, body.map(|it| it.to_bytes()).unwrap_or_default())
+        (status, body.map(|body| body.to_bytes()).unwrap_or_default())
     }
 }
