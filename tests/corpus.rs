@@ -50,7 +50,9 @@ const TARGETS: [(&str, Target); 12] = [
 fn files(dir: &str) -> Vec<PathBuf> {
     let fuzz = Path::new(env!("CARGO_MANIFEST_DIR")).join("testing/fuzz");
     let entries = fs::read_dir(fuzz.join(dir)).expect(dir);
-    entries.map(|it| it.expect("an entry").path()).collect()
+    entries
+        .map(|entry| entry.expect("an entry").path())
+        .collect()
 }
 
 #[test]

@@ -125,7 +125,9 @@ async fn an_upgraded_cluster_takes_events_once_every_counter_was_heard() {
     post_until(&mut cluster, "bob", "token").await;
 
     // The agreement outlives every process.
-    cluster.members().for_each(|(_, it)| it.process.kill());
+    cluster
+        .members()
+        .for_each(|(_, member)| member.process.kill());
     cluster.coordinator(0).process.restart();
     post_until(&mut cluster, "cy", "token").await;
     for name in ["c1", "c2"] {

@@ -35,7 +35,9 @@ async fn post_slowly(cluster: &mut Cluster, items: Range<u64>, copies: u64) {
         let all = (first + STEP) * copies;
         wait::until("all copies", async || {
             let counters = cluster.counters(0).await?;
-            let held = counters.values().filter_map(|it| it["items"].as_u64());
+            let held = counters
+                .values()
+                .filter_map(|counter| counter["items"].as_u64());
             let held = held.sum::<u64>();
             (held == all).then_some(()).ok_or(held.to_string())
         })

@@ -28,7 +28,11 @@ async fn send_until(
     let url = format!("{}{path}", cluster.coordinator(coordinator).process.url());
     wait::until(path, async || {
         let request = cluster.http.request(method.clone(), &url);
-        let answer = ApiResponse::of(body.iter().fold(request, |it, body| it.json(body))).await;
+        let answer = ApiResponse::of(
+            body.iter()
+                .fold(request, |request, body| request.json(body)),
+        )
+        .await;
         if wanted(&answer) {
             Ok(answer)
         } else {
@@ -45,7 +49,7 @@ async fn post_both(cluster: &mut Cluster) {
 
 /// Leaves the first 60 items of `asd`. Some of the voids come before their items.
 async fn take_back(cluster: &mut Cluster) {
-    let is_done = |it: &ApiResponse| it.status == 200;
+    let is_done = |response: &ApiResponse| response.status == 200;
     let voids = Some(items("asd", 60, 50));
     send_until(cluster, 0, Method::POST, "/voids", voids, is_done).await;
     send_until(cluster, 0, Method::DELETE, "/tenants/gone", None, is_done).await;
@@ -54,7 +58,7 @@ async fn take_back(cluster: &mut Cluster) {
 /// Retries all items late, and checks that none comes back.
 async fn stays_taken_back(cluster: &mut Cluster, coordinator: usize) {
     let late = Some(items("gone", ONLY_GONE, 100));
-    let is_refused = |it: &ApiResponse| it.status == 422;
+    let is_refused = |response: &ApiResponse| response.status == 422;
     send_until(
         cluster,
         coordinator,
@@ -73,7 +77,7 @@ async fn stays_taken_back(cluster: &mut Cluster, coordinator: usize) {
         ("/items/gone/count", "erased"),
         ("/items/asd/ids/60", "voided"),
     ] {
-        let is_exact = |it: &ApiResponse| it.json["exact"] == true;
+        let is_exact = |response: &ApiResponse| response.json["exact"] == true;
         let read = send_until(cluster, coordinator, Method::GET, path, None, is_exact).await;
         assert_eq!(read.json[flag], true, "{}", read.text);
     }
@@ -82,9 +86,11 @@ async fn stays_taken_back(cluster: &mut Cluster, coordinator: usize) {
 /// Whether a file of a store has the hash of an id.
 fn has_hash(dir: &Path, id: u64) -> bool {
     let hash = ItemHash::of_id(&id.to_string()).0;
-    let files = std::fs::read_dir(dir).unwrap().map(|it| it.unwrap().path());
+    let files = std::fs::read_dir(dir)
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
     let mut contents = files.filter_map(|path| std::fs::read(path).ok());
-    contents.any(|bytes| bytes.windows(hash.len()).any(|it| it == hash))
+    contents.any(|bytes| bytes.windows(hash.len()).any(|window| window == hash))
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -108,15 +114,16 @@ async fn a_counter_from_an_older_copy_brings_nothing_back_and_is_purged() {
     stays_taken_back(&mut cluster, 0).await;
 
     assert!(has_hash(&dir, ONLY_GONE));
-    let is_begun =
-        |it: &ApiResponse| it.status == 200 && it.json["counters"][0]["problem"].is_null();
+    let is_begun = |response: &ApiResponse| {
+        response.status == 200 && response.json["counters"][0]["problem"].is_null()
+    };
     let begun = send_until(&mut cluster, 0, Method::POST, "/purge", None, is_begun).await;
     assert!(
         begun.json["counters"][1]["problem"].is_string(),
         "c2 is down"
     );
     let done = json!({"name": "c1", "running": false, "keys_left": 0});
-    let is_done = |it: &ApiResponse| it.json["counters"][0] == done;
+    let is_done = |response: &ApiResponse| response.json["counters"][0] == done;
     send_until(&mut cluster, 0, Method::GET, "/purge", None, is_done).await;
     assert!(!has_hash(&dir, ONLY_GONE) && has_hash(&dir, 0));
     let reopen = "/tenants/gone/reopen";
@@ -134,8 +141,8 @@ async fn a_move_keeps_voids_and_marks() {
     assert!(applied.status.success(), "{}", applied.stderr);
     placement::shows(&mut cluster, "Retiring").await;
     let (url, secret) = (cluster.coordinator(0).process.url(), cluster.secret());
-    let [backup, restored] = ["backup", "restored"].map(|it| cluster.data_dir(it));
-    let [to, data_dir] = [&backup, &restored].map(|it| it.to_str().expect("UTF-8"));
+    let [backup, restored] = ["backup", "restored"].map(|name| cluster.data_dir(name));
+    let [to, data_dir] = [&backup, &restored].map(|path| path.to_str().expect("UTF-8"));
     let signed = ["--url", &url, "--cluster-secret-file", &secret];
     cluster.operate(&[&["backup", "--to", to][..], &signed].concat());
     cluster.operate(&["purge", "--url", &url]);
@@ -145,7 +152,9 @@ async fn a_move_keeps_voids_and_marks() {
     placement::sees_through(&mut cluster, "apply --add c5 --wait --yes").await;
     for name in cluster.running() {
         let stores = std::fs::read_dir(cluster.data_dir(&name)).unwrap();
-        let mut stores = stores.map(|it| it.unwrap().path()).filter(|it| it.is_dir());
+        let mut stores = stores
+            .map(|entry| entry.unwrap().path())
+            .filter(|path| path.is_dir());
         let has_any = |dir: PathBuf| {
             (0..100)
                 .step_by(10)

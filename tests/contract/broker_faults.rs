@@ -189,7 +189,7 @@ async fn majority(host: &impl Host, queue: &str) -> Result<Option<String>> {
     let late = host.connect().await?;
     let (second, third) = (late.create_channel().await?, late.create_channel().await?);
     let consumed = tokio::time::timeout(HELD_UP, consume(&second, &asleep)).await;
-    all.push(consumed.map_or_else(|_| "held up".to_owned(), |it| refusal(it.map(drop))));
+    all.push(consumed.map_or_else(|_| "held up".to_owned(), |result| refusal(result.map(drop))));
     let got = tokio::time::timeout(HELD_UP, get(&third, &asleep)).await;
     all.push(got.unwrap_or_else(|_| Ok("held up".to_owned()))?);
     host.set_majority(true);

@@ -53,7 +53,9 @@ async fn renewed(cluster: &Cluster, counter: &mut Counter) {
 
 fn holds(message: &[u8], kept: KeptGeneration) -> bool {
     let generation = kept.generation.0;
-    message.windows(generation.len()).any(|it| it == generation)
+    message
+        .windows(generation.len())
+        .any(|window| window == generation)
 }
 
 /// The messages in the generation queue of `c1`. No other client can read them at the same time.

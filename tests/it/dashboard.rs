@@ -132,7 +132,8 @@ async fn signing_out_ends_a_session_of_an_earlier_release_only_if_it_is_this_ser
         let removed = Vec::from_iter(answer.headers().get_all(SET_COOKIE));
         let own = "headcount-key-443%2Fa%2F=; Path=/a/; HttpOnly; SameSite=Strict; Max-Age=0";
         assert_eq!(removed[0], own);
-        let is_earlier = |it: &&HeaderValue| it.as_bytes().starts_with(b"headcount-key=; Path=/;");
+        let is_earlier =
+            |cookie: &&HeaderValue| cookie.as_bytes().starts_with(b"headcount-key=; Path=/;");
         assert_eq!(removed.iter().any(is_earlier), ends);
     }
 }

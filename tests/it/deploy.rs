@@ -111,7 +111,7 @@ fn each_file_of_settings_starts_exactly_the_counters_that_it_names() {
             let rest_of_line = |start| service.split_once(start)?.1.lines().next();
             let profiles = rest_of_line("profiles: [").unwrap_or(profile);
             let mut profiles = profiles.split([',', ' ', ']']);
-            rest_of_line("HEADCOUNT_NAME: ").filter(|_| profiles.any(|it| it == profile))
+            rest_of_line("HEADCOUNT_NAME: ").filter(|_| profiles.any(|listed| listed == profile))
         });
         let started: Vec<&str> = started.collect();
         assert_eq!(started.join(","), value(file, "HEADCOUNT_COUNTERS"));
@@ -121,7 +121,8 @@ fn each_file_of_settings_starts_exactly_the_counters_that_it_names() {
 /// A node refuses data that was written with other numbers.
 #[test]
 fn clusters_that_were_started_from_these_files_keep_their_layout() {
-    let layout = |file| ["HEADCOUNT_PARTITIONS", "HEADCOUNT_REPLICAS"].map(|it| value(file, it));
+    let layout =
+        |file| ["HEADCOUNT_PARTITIONS", "HEADCOUNT_REPLICAS"].map(|variable| value(file, variable));
     assert_eq!(layout(SCALED), ["16", "2"]);
     assert_eq!(layout(PARTITIONED), ["2", "3"]);
     assert!(COMPOSE.contains("${HEADCOUNT_PARTITIONS:-1}"));

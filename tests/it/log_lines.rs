@@ -227,7 +227,7 @@ async fn flagged_posts_are_logged_once_a_minute_and_without_ids() {
     let minutes = begun.elapsed().as_secs() / 60;
     let lines = until("the line", async || {
         let text = std::fs::read_to_string(&log).expect("a log");
-        let lines = text.lines().filter(|it| it.contains("post flagged"));
+        let lines = text.lines().filter(|line| line.contains("post flagged"));
         let lines = Vec::from_iter(lines.map(str::to_owned));
         if lines.is_empty() {
             Err(text)
@@ -241,7 +241,7 @@ async fn flagged_posts_are_logged_once_a_minute_and_without_ids() {
     assert!(lines.len() as u64 <= 1 + minutes, "{lines:?}");
     assert!(!lines[0].contains("secret"), "{lines:?}");
     let line: Value = serde_json::from_str(&lines[0]).expect("JSON");
-    let fields = ["outcome", "reason", "items", "last_tenant"].map(|it| line[it].clone());
+    let fields = ["outcome", "reason", "items", "last_tenant"].map(|field| line[field].clone());
     assert_eq!(
         json!(fields),
         json!(["left-out", "time-without-offset", 2, "a"])

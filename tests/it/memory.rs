@@ -113,8 +113,8 @@ fn the_manual_has_the_numbers_that_are_measured() {
     let (_, memory) = include_str!("../../docs/sizing.md")
         .split_once("\n## Memory\n")
         .expect("the section");
-    let words = memory.split(|it: char| !it.is_ascii_digit() && it != '.');
-    let numbers = Vec::from_iter(words.filter_map(|it| it.parse::<f64>().ok()));
+    let words = memory.split(|character: char| !character.is_ascii_digit() && character != '.');
+    let numbers = Vec::from_iter(words.filter_map(|word| word.parse::<f64>().ok()));
     assert_eq!(numbers[..2], [BASE_MIB as f64, BYTES_PER_KEY]);
     for number in [BYTES_PER_KEY_OF_MANY_TENANTS, COMMIT_KB_PER_READING] {
         assert!(numbers.contains(&number), "docs/sizing.md lacks {number}");

@@ -25,7 +25,7 @@ fn path(address: &str) -> &Path {
 }
 
 fn is_socket(address: &str) -> bool {
-    std::fs::symlink_metadata(path(address)).is_ok_and(|it| it.file_type().is_socket())
+    std::fs::symlink_metadata(path(address)).is_ok_and(|metadata| metadata.file_type().is_socket())
 }
 
 /// Runs a command of the program to its end, with `listen` in its environment.

@@ -69,10 +69,10 @@ fn a_store_whose_directory_is_gone_commits_nothing() {
                 insert(&mut store, "a", &[2]).expect("inserted");
             }
             let refused = store.commit();
-            let Err(StoreError::Displaced { path: its, .. }) = &refused else {
+            let Err(StoreError::Displaced { path: reported, .. }) = &refused else {
                 panic!("{number}: {refused:?}");
             };
-            assert!(its.starts_with(&path), "{number}: {refused:?}");
+            assert!(reported.starts_with(&path), "{number}: {refused:?}");
             assert_eq!(count(&store.reader(), "a"), 1, "{number}");
             let after = store.commit();
             assert!(matches!(after, Err(StoreError::Poisoned)), "{after:?}");
@@ -323,14 +323,14 @@ fn an_identity_of_a_later_release_is_refused() {
     fs::write(&path, bytes).expect("written");
     let refused = DataDir::open(dir.path(), &owner());
     let Err(StoreError::Version {
-        path: its,
+        path: reported,
         found,
         known,
     }) = &refused
     else {
         panic!("{refused:?}");
     };
-    assert_eq!((its, *found, *known), (&path, 2, 1), "{refused:?}");
+    assert_eq!((reported, *found, *known), (&path, 2, 1), "{refused:?}");
 }
 
 proptest! {

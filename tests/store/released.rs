@@ -234,9 +234,14 @@ fn cost_and_ids(store: &mut DiskStore, batch: &Batch) -> (String, Vec<Box<str>>)
     let entries = list(store, "acme");
     let costs = entries
         .iter()
-        .filter_map(|it| it.version.parts().value("cost"));
-    let cost = costs.fold(Decimal::ZERO, |sum, it| sum + it).to_string();
-    (cost, entries.into_iter().filter_map(|it| it.id).collect())
+        .filter_map(|entry| entry.version.parts().value("cost"));
+    let cost = costs
+        .fold(Decimal::ZERO, |sum, cost| sum + cost)
+        .to_string();
+    (
+        cost,
+        entries.into_iter().filter_map(|entry| entry.id).collect(),
+    )
 }
 
 #[test]
@@ -248,7 +253,7 @@ fn the_readings_of_a_snapshot_and_of_a_queued_batch_count_and_get_their_ids_late
     decoder.push(&released).expect("taken");
     while let Some(part) = decoder.next().expect("decoded") {
         match part {
-            Part::Head { position: its, .. } => position = Some(its),
+            Part::Head { position: head, .. } => position = Some(head),
             Part::Keys { tenant, hashes } => store.ingest(&tenant, &hashes).expect("taken"),
             Part::End => {
                 (store.finish_ingest(&position.take().expect("a head"), true)).expect("done")

@@ -78,7 +78,7 @@ fn sightings_are_in_usage_and_in_nothing_else<H: Harness>() {
         let each = shaped(measure, Shape::Plain);
         Vec::from_iter(
             each.iter()
-                .map(|it| (it.total, it.buckets[0], it.buckets[1])),
+                .map(|usage| (usage.total, usage.buckets[0], usage.buckets[1])),
         )
     };
     assert_eq!(

@@ -122,7 +122,9 @@ async fn a_cluster_with_partitions_is_backed_up_under_load_and_loses_everything(
     }
     cluster.vhost.delete(cluster.broker.node(0));
     cluster.vhost.create(cluster.broker.node(0));
-    cluster.members().for_each(|(_, it)| it.process.restart());
+    cluster
+        .members()
+        .for_each(|(_, member)| member.process.restart());
     assert_eq!(cluster.exact_count(0, "asd", "").await, 400);
     let restored = cluster.exact_count(0, Posting::TENANT, "").await;
     assert!(
@@ -145,7 +147,7 @@ async fn a_cluster_with_partitions_is_backed_up_under_load_and_loses_everything(
         let replicas = cluster.counters(0).await?;
         let held: u64 = replicas
             .values()
-            .filter_map(|it| it["items"].as_u64())
+            .filter_map(|replica| replica["items"].as_u64())
             .sum();
         (held == 2 * (500 + restored))
             .then_some(())

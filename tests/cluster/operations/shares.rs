@@ -61,7 +61,9 @@ impl Shares {
         wait::until("complete replicas", async || {
             let ran = run(&[&command[..], &["--url", &self.url]].concat());
             let replicas = self.cluster.counters(0).await?;
-            let are_complete = replicas.values().all(|it| it["state"] == "complete");
+            let are_complete = replicas
+                .values()
+                .all(|replica| replica["state"] == "complete");
             let is_over = are_complete && ran.status.success();
             is_over.then_some(()).ok_or(ran.stdout + &ran.stderr)
         })

@@ -41,17 +41,24 @@ async fn nodes_without_settings_follow_their_cluster() {
     }
 
     // Everything stops, the broker is replaced, and one counter loses its disk.
-    cluster.members().for_each(|(_, it)| it.process.kill());
+    cluster
+        .members()
+        .for_each(|(_, member)| member.process.kill());
     cluster.destroy_disk("c1");
     let broker = std::sync::Arc::clone(&cluster.broker);
     cluster.vhost.delete(broker.node(0));
     cluster.vhost.create(broker.node(0));
-    let others = cluster.members().filter(|(it, _)| it != "coordinator-0");
-    others.for_each(|(_, it)| it.process.restart());
+    let others = cluster
+        .members()
+        .filter(|(name, _)| name != "coordinator-0");
+    others.for_each(|(_, member)| member.process.restart());
     says(&mut cluster, "c1", "waiting for a coordinator").await;
     wait::until("word that the broker was replaced", async || {
         let all = cluster.vhost.exchanges(broker.node(0));
-        assert!(all.iter().all(|it| !it.ends_with("founded")), "{all:?}");
+        assert!(
+            all.iter().all(|exchange| !exchange.ends_with("founded")),
+            "{all:?}"
+        );
         let is_told = all.contains(&"headcount.p0of2.replaced".to_owned());
         is_told.then_some(()).ok_or(all)
     })

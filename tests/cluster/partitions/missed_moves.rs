@@ -31,7 +31,11 @@ async fn move_counters(cluster: &mut Cluster) -> &'static str {
     }
     let has_two = |name: &&str| {
         let entries = std::fs::read_dir(cluster.data_dir(name)).expect("listed");
-        entries.flatten().filter(|it| it.path().is_dir()).count() == 2
+        entries
+            .flatten()
+            .filter(|entry| entry.path().is_dir())
+            .count()
+            == 2
     };
     let new = BEFORE.split(',').find(has_two).expect("a successor");
     let process = &cluster.counter(new).process;
@@ -48,7 +52,10 @@ async fn others_hold(cluster: &mut Cluster, full: &str, all: u64) {
     wait::until("replicas that have read their queues", async || {
         let mut listed = cluster.counters(0).await?;
         listed.remove(full);
-        let held: u64 = listed.values().filter_map(|it| it["items"].as_u64()).sum();
+        let held: u64 = listed
+            .values()
+            .filter_map(|replica| replica["items"].as_u64())
+            .sum();
         (held == all).then_some(()).ok_or(format!("{listed:?}"))
     })
     .await;
@@ -68,7 +75,9 @@ async fn the_unread_queue_of_a_leaving_replica_stays_and_is_waited_for() {
     let listed = cluster.replicas_hold(1_000).await;
     let mut names = listed.keys();
     let leaving = names.next().expect("the replica of c1");
-    let old = names.find(|it| it[2..] == leaving[2..]).expect("its peer");
+    let old = names
+        .find(|name| name[2..] == leaving[2..])
+        .expect("its peer");
     cluster.coordinator(0).process.kill();
     let new = move_counters(&mut cluster).await;
     cluster.counter(new).process.kill();
@@ -136,7 +145,7 @@ async fn a_coordinator_that_was_paused_for_a_whole_move_acknowledges_nothing() {
 
     cluster.coordinator(1).process.resume();
     let posted = ApiResponse::try_of(cluster.http.post(url).json(&items("asd", 50, 50))).await;
-    assert!(!posted.is_ok_and(|it| it.status == 200));
+    assert!(!posted.is_ok_and(|response| response.status == 200));
     let process = &mut cluster.coordinator(1).process;
     assert!(!process.wait().success());
     let why = "the counters of this cluster have changed";

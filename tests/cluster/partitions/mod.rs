@@ -37,7 +37,7 @@ pub(crate) fn setup() -> Setup {
 /// The items of each replica, by its name.
 fn sizes(counters: BTreeMap<String, Value>) -> BTreeMap<String, u64> {
     let sizes = counters.into_iter();
-    let sizes = sizes.map(|(name, it)| (name, it["items"].as_u64().unwrap_or_default()));
+    let sizes = sizes.map(|(name, replica)| (name, replica["items"].as_u64().unwrap_or_default()));
     sizes.collect()
 }
 
@@ -50,8 +50,10 @@ async fn check_shares(mut cluster: Cluster, all: u64) {
     let (replicas, names) = (cluster.replicas_hold(all).await, cluster.running());
     for field in ["items", "disk_bytes"] {
         let share = |name: &String| -> u64 {
-            let own = replicas.iter().filter(|(it, _)| it.starts_with(name));
-            own.map(|(_, it)| it[field].as_u64().expect("a number"))
+            let own = replicas
+                .iter()
+                .filter(|(replica, _)| replica.starts_with(name));
+            own.map(|(_, status)| status[field].as_u64().expect("a number"))
                 .sum()
         };
         let shares: Vec<u64> = names.iter().map(share).collect();
@@ -85,7 +87,9 @@ async fn each_of_eight_counters_holds_a_quarter_of_64_partitions() {
     cluster.start_counters();
     wait::until_within("all replicas", 5 * wait::TEST_TIMEOUT, async || {
         let listed = cluster.counters(0).await?;
-        let complete = listed.values().filter(|it| it["state"] == "complete");
+        let complete = listed
+            .values()
+            .filter(|replica| replica["state"] == "complete");
         let complete = complete.count();
         (complete == 128).then_some(()).ok_or(complete.to_string())
     })
@@ -144,7 +148,9 @@ async fn without_two_counters_reads_name_what_only_they_hold() {
     };
     let away = holders(0);
     let partitions = 0..Setup::tested_partitions();
-    let missing: Vec<u16> = partitions.filter(|it| holders(*it) == away).collect();
+    let missing: Vec<u16> = partitions
+        .filter(|partition| holders(*partition) == away)
+        .collect();
     away.iter()
         .for_each(|name| cluster.counter(name).process.kill());
     let answer = post_and_count(&mut cluster, 0, "timeout_ms=5000").await;

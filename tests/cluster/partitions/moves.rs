@@ -122,8 +122,8 @@ async fn shows_move(cluster: &mut Cluster, way: &str) -> Value {
         let mut listed = cluster.counters(0).await?;
         listed.retain(|_, replica| !replica["moving"].is_null());
         match listed.pop_first() {
-            Some((name, it)) if listed.is_empty() && it["moving"] == way => {
-                Ok((name, it["partition"].clone()))
+            Some((name, replica)) if listed.is_empty() && replica["moving"] == way => {
+                Ok((name, replica["partition"].clone()))
             }
             first => Err(format!("{first:?}, {listed:?}")),
         }

@@ -183,7 +183,11 @@ async fn coordinators_follow_one_that_has_switched_and_list_dead_replicas() {
     for coordinator in [1, 0] {
         wait::until("replicas of c2 that leave", async || {
             let listed = cluster.counters(coordinator).await?;
-            let leaves = |name| listed.get(name).is_some_and(|it| it["moving"] == "leaving");
+            let leaves = |name| {
+                listed
+                    .get(name)
+                    .is_some_and(|replica| replica["moving"] == "leaving")
+            };
             let mut dead = before.iter().filter(|name| name.starts_with("c2-"));
             dead.all(leaves).then_some(()).ok_or(format!("{listed:?}"))
         })

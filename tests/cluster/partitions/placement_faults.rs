@@ -34,7 +34,7 @@ async fn leaving(cluster: &mut Cluster) -> String {
     shows(cluster, "Retiring").await;
     wait::until("a replica that leaves", async || {
         let mut listed = cluster.counters(0).await?.into_iter();
-        let found = listed.find(|(_, it)| it["moving"] == "leaving");
+        let found = listed.find(|(_, replica)| replica["moving"] == "leaving");
         found.map(|(name, _)| name).ok_or_else(String::new)
     })
     .await
@@ -61,7 +61,10 @@ async fn a_counter_that_joined_and_died_is_taken_back() {
     cluster.destroy_disk("c5");
     sees_through(&mut cluster, "revert --gone --yes").await;
     let held = replicas(&mut cluster).await;
-    assert!(held.iter().all(|it| !it.starts_with("c5")), "{held:?}");
+    assert!(
+        held.iter().all(|replica| !replica.starts_with("c5")),
+        "{held:?}"
+    );
     load.flows().await;
     load.finish_at_coordinators(&mut cluster).await;
 }
@@ -88,7 +91,7 @@ async fn a_disk_is_lost_during_a_change() {
     cluster.counter(&former[..2]).process.restart();
     wait::until("complete replicas beside the lost one", async || {
         let mut listed = cluster.counters(0).await?;
-        listed.retain(|_, it| it["state"] != "complete");
+        listed.retain(|_, replica| replica["state"] != "complete");
         let is_only = listed.keys().eq([&former]);
         is_only.then_some(()).ok_or(format!("{listed:?}"))
     })

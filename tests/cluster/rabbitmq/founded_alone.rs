@@ -93,7 +93,7 @@ async fn grow_as_told(cluster: &mut Cluster, name: &str) {
         let Some(warning) = counter["warning"].as_str() else {
             // There is none either while the members are not known.
             let members = &counter["queue_members"];
-            let has_all = members.as_array().is_some_and(|it| it.len() == 3);
+            let has_all = members.as_array().is_some_and(|nodes| nodes.len() == 3);
             return has_all.then_some(()).ok_or(members.to_string());
         };
         if let Some((_, commands)) = warning.split_once("Run: ") {

@@ -54,7 +54,7 @@ async fn elect(cluster: &mut Cluster, queue: &str) {
 async fn a_new_counter_joins_after_an_election() {
     let mut cluster = Cluster::start(Setup::on(Broker::private())).await;
     cluster.post_surely(0, &items("asd", 0, 10)).await;
-    interrupt(&mut cluster, |it| _ = it.start_counter("c4", &[])).await;
+    interrupt(&mut cluster, |cluster| _ = cluster.start_counter("c4", &[])).await;
     cluster.post_surely(0, &items("asd", 5, 10)).await;
     elect(&mut cluster, "headcount.generation.c4").await;
     cluster.wait_for_state("c4", "complete").await;
@@ -64,8 +64,8 @@ async fn a_new_counter_joins_after_an_election() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_bootstrap_ends_after_an_election() {
     let mut cluster = Cluster::prepare(Setup::on(Broker::private()));
-    interrupt(&mut cluster, |it| {
-        it.start_coordinator_through(&[0], &["c1"], &[])
+    interrupt(&mut cluster, |cluster| {
+        cluster.start_coordinator_through(&[0], &["c1"], &[])
     })
     .await;
     cluster.start_counter_through(&[0], "c1");

@@ -82,7 +82,9 @@ async fn the_own_backup_joins_beside_a_peer_that_is_behind_and_undoes_no_change(
             .await;
         filler += 5_000;
         let replicas = cluster.counters(0).await?;
-        let stopped = replicas.values().filter(|it| it["problem"].is_string());
+        let stopped = replicas
+            .values()
+            .filter(|replica| replica["problem"].is_string());
         (stopped.count() == 2)
             .then_some(())
             .ok_or(format!("{replicas:?}"))
@@ -92,7 +94,9 @@ async fn the_own_backup_joins_beside_a_peer_that_is_behind_and_undoes_no_change(
     let from = cluster.counter("c1").process.url();
     let own = backup(&from, &["--cluster-secret-file", &cluster.secret()]);
     let changes = kinds::changes();
-    let kept = changes.iter().filter(|it| !it.name.starts_with("erased"));
+    let kept = changes
+        .iter()
+        .filter(|change| !change.name.starts_with("erased"));
     for change in kept {
         change.make(&http, &url).await;
     }
@@ -146,7 +150,7 @@ async fn a_backup_keeps_a_change_whose_loss_the_cluster_has_accepted() {
     let (monday, mut copies) = (backup(&url, &flags), Vec::new());
     // Each copy differs from the cluster in all changes so far, of which the first adds no key.
     let mut changes = kinds::changes();
-    changes.sort_by_key(|it| it.name != "a correction");
+    changes.sort_by_key(|change| change.name != "a correction");
     for change in &changes {
         change.make(&http, &url).await;
         copies.push(backup(&url, &flags));

@@ -120,18 +120,18 @@ async fn the_deletions_of_another_service_are_judged_against_all_partitions() {
     // The coordinator's startup read needs both replicas, so it must pass before c1 goes.
     assert_eq!(cluster.exact_count(0, "asd", "").await, 100);
     let listed = cluster.replicas_hold(108).await;
-    let own = listed.keys().find_map(|it| it.strip_prefix("c1"));
+    let own = listed.keys().find_map(|replica| replica.strip_prefix("c1"));
     let elsewhere = listed
         .keys()
-        .filter(|it| !it.ends_with(own.expect("a replica")));
-    let elsewhere = Vec::from_iter(elsewhere.map(|it| &it[..2]));
+        .filter(|replica| !replica.ends_with(own.expect("a replica")));
+    let elsewhere = Vec::from_iter(elsewhere.map(|replica| &replica[..2]));
 
     cluster.destroy_disk("c1");
     restore(&cluster, backup.path(), "c1", "c1,c2,c3,c4");
     // Silence must not pass for emptiness.
     elsewhere
         .iter()
-        .for_each(|it| cluster.counter(it).process.kill());
+        .for_each(|name| cluster.counter(name).process.kill());
     let process = &mut cluster.counter("c1").process;
     process.restart();
     wait::until_blocking("a counter that waits", || {
@@ -140,8 +140,8 @@ async fn the_deletions_of_another_service_are_judged_against_all_partitions() {
     });
     elsewhere
         .iter()
-        .for_each(|it| cluster.counter(it).process.restart());
-    let erased = Vec::from_iter(small.map(|it| format!("1 items of {it:?}"))).join(", ");
+        .for_each(|name| cluster.counter(name).process.restart());
+    let erased = Vec::from_iter(small.map(|tenant| format!("1 items of {tenant:?}"))).join(", ");
     let erased = format!("erase for good {erased}; void ");
     is_refused(&mut cluster, "c1", &[&erased, r#" items of "asd". "#]);
     assert_eq!(cluster.exact_count(0, "asd", "").await, 100);

@@ -49,8 +49,10 @@ fn restore_share(cluster: &Cluster, from: &Path, name: &str, replicas: &str) {
 async fn is_not_restored(cluster: &mut Cluster, name: &str) {
     wait::until("a counter that is not restored", async || {
         let listed = cluster.counters(0).await?;
-        let own = listed.iter().filter(|(it, _)| it.starts_with(name));
-        let mut reasons = own.filter_map(|(_, it)| it["reason"].as_str());
+        let own = listed
+            .iter()
+            .filter(|(replica, _)| replica.starts_with(name));
+        let mut reasons = own.filter_map(|(_, status)| status["reason"].as_str());
         let is_told = reasons.any(|reason| reason.starts_with("not restored"));
         is_told.then_some(()).ok_or(format!("{listed:?}"))
     })
@@ -101,8 +103,9 @@ async fn partitions_that_began_empty_are_restored_one_counter_after_the_other() 
     wait::until("the replicas of c1", async || {
         let listed = cluster.counters(0).await?;
         let mut own = listed.iter().filter(|(name, _)| name.starts_with("c1"));
-        let is_back =
-            own.all(|(_, it)| it["last_catch_up"].is_string() && it["state"] == "complete");
+        let is_back = own.all(|(_, status)| {
+            status["last_catch_up"].is_string() && status["state"] == "complete"
+        });
         is_back.then_some(()).ok_or(format!("{listed:?}"))
     })
     .await;

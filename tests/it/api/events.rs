@@ -135,7 +135,10 @@ async fn a_post_is_all_or_nothing_unless_it_is_partial() {
     ]);
     let refused = post(&node, &[], &events).await;
     refused.assert_problem(422, "invalid-items");
-    let pointers: Vec<_> = faults(&refused).iter().filter_map(|it| it.1).collect();
+    let pointers: Vec<_> = faults(&refused)
+        .iter()
+        .filter_map(|fault| fault.1)
+        .collect();
     assert_eq!(pointers, ["/1/time", "/2/value", "/3/specversion"]);
     assert_eq!(node.count("a").await, 0);
     let partly = send(&node, "/events?partial=true", &[], events.to_string()).await;
@@ -298,7 +301,7 @@ async fn a_key_posts_and_reads_the_events_of_its_tenants_only() {
     let page = ApiResponse::of(request.bearer_auth(of_a)).await.json;
     let tenants = page["tenants"].as_array().expect("a page").iter();
     let totals: Value = tenants
-        .map(|it| json!([it["tenant"], it["total"]]))
+        .map(|usage| json!([usage["tenant"], usage["total"]]))
         .collect();
     assert_eq!(totals, json!([["a", 1]]));
 }

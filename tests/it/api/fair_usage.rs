@@ -74,7 +74,7 @@ async fn contend(node: &Node, greedy: &str, targets: &[&str], polite: &str) {
 async fn a_key_that_spreads_over_tenants_and_pages_leaves_room_for_another() {
     let dir = tempfile::tempdir().expect("a directory");
     let data_dir: &Path = &dir.path().join("data");
-    let [greedy, polite] = ["greedy", "polite"].map(|it| add(data_dir, it, &["--scope=admin"]));
+    let [greedy, polite] = ["greedy", "polite"].map(|name| add(data_dir, name, &["--scope=admin"]));
     let node = Node::start_in(data_dir, &["--partitions", "2"]);
     for tenant in ["a", "b"] {
         fill(&node, &greedy, tenant).await;

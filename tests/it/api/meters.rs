@@ -56,7 +56,7 @@ pub(crate) async fn pages(node: &Node, path: &str, key: &str) -> Vec<Value> {
         assert_eq!(answer.status, 200, "{}", answer.text);
         let next = answer.json["next_cursor"]
             .as_str()
-            .map(|it| format!("&cursor={it}"));
+            .map(|cursor| format!("&cursor={cursor}"));
         pages.push(answer.json);
         match next {
             Some(next) => cursor = next,
@@ -153,8 +153,12 @@ async fn concurrent_posts_each_learn_which_of_their_readings_do_not_count() {
         let (id, cost, model) = kinds[at as usize % 4];
         let body = [reading("b", at, 2, 1, ""), reading("a", id, 3, cost, model)];
         let answer = post(&admin, "/readings", json!(body)).await;
-        let counts = ["conflicting", "outranked", "voided"].map(|it| answer[it].clone());
-        assert_eq!(counts, [1, 2, 3].map(|it| u64::from(at % 4 == it)), "{at}");
+        let counts = ["conflicting", "outranked", "voided"].map(|field| answer[field].clone());
+        assert_eq!(
+            counts,
+            [1, 2, 3].map(|case| u64::from(at % 4 == case)),
+            "{at}"
+        );
     });
     futures_util::future::join_all(posts).await;
     let blind = post(&writer, "/readings", json!(stored)).await;
@@ -164,7 +168,7 @@ async fn concurrent_posts_each_learn_which_of_their_readings_do_not_count() {
 #[tokio::test]
 async fn a_name_that_no_selected_tenant_has_gets_a_warning_with_the_nearest() {
     let node = Node::start(&["--partitions", "3"]);
-    let all = [("a1", "s"), ("a2", ""), ("b", "")].map(|it| reading(it.0, 1, 2, 1, it.1));
+    let all = [("a1", "s"), ("a2", ""), ("b", "")].map(|row| reading(row.0, 1, 2, 1, row.1));
     post(&node, "/readings", json!(all)).await;
     for (path, nearest) in [
         ("/meters/COST?prefix=a", Some("cost")),
@@ -182,7 +186,7 @@ async fn a_name_that_no_selected_tenant_has_gets_a_warning_with_the_nearest() {
         let answer = node.get(&format!("{path}&{MAY}")).await.json;
         let named = answer["warnings"][0]
             .as_str()
-            .and_then(|it| it.rsplit('"').nth(1));
+            .and_then(|warning| warning.rsplit('"').nth(1));
         assert_eq!((named, &answer["exact"]), (nearest, &json!(true)), "{path}");
     }
     let usage = format!("usage --url {} --meter COST --from 2025-05-01", node.url());
@@ -230,14 +234,24 @@ async fn a_path_that_no_reading_has_is_flagged_and_a_revision_may_be_a_time() {
 fn shown(pages: &[Value]) -> Vec<Value> {
     let entries = pages
         .iter()
-        .flat_map(|it| it["tenants"].as_array().expect("a list"));
-    let shown = entries.flat_map(|it| {
-        assert_eq!(it.get("total").is_none(), it["continued"] == true, "{it}");
-        let groups = it["groups"].as_array().expect("a list").iter();
-        let groups =
-            groups.map(|group| json!([it["tenant"], group["dimensions"]["model"], group["total"]]));
-        it.get("total")
-            .map(|total| json!([it["tenant"], total]))
+        .flat_map(|page| page["tenants"].as_array().expect("a list"));
+    let shown = entries.flat_map(|entry| {
+        assert_eq!(
+            entry.get("total").is_none(),
+            entry["continued"] == true,
+            "{entry}"
+        );
+        let groups = entry["groups"].as_array().expect("a list").iter();
+        let groups = groups.map(|group| {
+            json!([
+                entry["tenant"],
+                group["dimensions"]["model"],
+                group["total"]
+            ])
+        });
+        entry
+            .get("total")
+            .map(|total| json!([entry["tenant"], total]))
             .into_iter()
             .chain(groups)
     });
@@ -290,14 +304,17 @@ async fn an_invoice_run_has_each_total_and_each_group_once_within_the_tenants_of
         &some,
     )
     .await;
-    assert_eq!(Vec::from_iter(own.iter().map(|it| &it["total"])), ["9"; 3]);
+    assert_eq!(
+        Vec::from_iter(own.iter().map(|page| &page["total"])),
+        ["9"; 3]
+    );
     assert_eq!(
         own[2]["groups"][0]["dimensions"],
         json!({"model": "m4", "none": null})
     );
     let listed = pages(&node, "/tenants?", &some).await;
     assert_eq!(
-        Vec::from_iter(listed.iter().map(|it| &it["tenants"][0]["tenant"])),
+        Vec::from_iter(listed.iter().map(|page| &page["tenants"][0]["tenant"])),
         ["t1", "t3"]
     );
     let other = node.request(Method::GET, &format!("/items/t2/meters/cost?{MAY}"));
@@ -314,9 +331,11 @@ async fn shippers_and_cloud_events_name_their_amounts_in_the_url() {
     let attributes = "specversion=1.0 type=l source=api id=1 subject=a time=2025-05-03T00:00:00Z";
     let binary = |query: &str| {
         let request = node.request(Method::POST, &format!("/readings{query}"));
-        let headers = attributes.split(' ').filter_map(|it| it.split_once('='));
-        let request = headers.fold(request, |it, (name, text)| {
-            it.header(format!("ce-{name}"), text)
+        let headers = attributes
+            .split(' ')
+            .filter_map(|attribute| attribute.split_once('='));
+        let request = headers.fold(request, |request, (name, text)| {
+            request.header(format!("ce-{name}"), text)
         });
         ApiResponse::of(request.json(&json!({"n": 5})))
     };

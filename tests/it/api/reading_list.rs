@@ -18,7 +18,7 @@ pub(crate) async fn listed(node: &Node, tenant: &str, query: &str) -> Vec<Value>
 }
 
 fn ids(entries: &[Value]) -> Value {
-    entries.iter().map(|it| it["id"].clone()).collect()
+    entries.iter().map(|entry| entry["id"].clone()).collect()
 }
 
 fn with(mut reading: Value, field: &str, value: Value) -> Value {
@@ -80,7 +80,8 @@ async fn pages_of_one_millisecond_have_each_entry_once_in_both_orders_and_after_
 #[tokio::test]
 async fn adjacent_periods_between_any_milliseconds_add_up_like_their_lists() {
     let node = Node::start(&[]);
-    let times = ["40.999", "41", "41.0019", "59"].map(|it| format!("2025-05-14T09:23:{it}Z"));
+    let times =
+        ["40.999", "41", "41.0019", "59"].map(|seconds| format!("2025-05-14T09:23:{seconds}Z"));
     let at =
         |(id, time): (u64, &String)| with(reading("a", id, 1, 1 << id, "s"), "time", json!(time));
     post(&node, "/readings", (0..).zip(&times).map(at).collect()).await;
@@ -123,5 +124,5 @@ async fn a_reading_without_its_id_gains_it_from_any_repeat() {
     .await;
     let entries = listed(&node, "a", "").await;
     assert_eq!(ids(&entries), json!(["0", "1", null]));
-    assert!(entries.iter().all(|it| it["values"]["cost"] == "5"));
+    assert!(entries.iter().all(|entry| entry["values"]["cost"] == "5"));
 }

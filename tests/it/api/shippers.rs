@@ -34,8 +34,8 @@ async fn flagged(node: &Node, key: &str) -> Vec<String> {
         let parts = ["outcome", "reason", "tenant", "field", "items", "posts"];
         let parts = parts
             .iter()
-            .filter_map(|it| row.get(it))
-            .filter(|it| **it != 0);
+            .filter_map(|field| row.get(field))
+            .filter(|part| **part != 0);
         Vec::from_iter(parts.map(Value::to_string))
             .join(" ")
             .replace('"', "")
@@ -128,7 +128,7 @@ async fn what_does_not_count_as_sent_is_in_the_report_the_metrics_and_the_status
         r#"headcount_items_flagged_total{outcome="left-out",reason="erased"} 0"#,
         r#"headcount_posts_unread_total{reason="body"} 1"#,
     ] {
-        assert!(metrics.lines().any(|it| it == line), "{line}");
+        assert!(metrics.lines().any(|metric| metric == line), "{line}");
     }
     let status = run(&["status", "--url", node.url()]).stdout;
     for part in [
@@ -152,7 +152,7 @@ async fn a_key_sees_and_names_only_its_tenants_in_the_report() {
         &["read", "--scope=read"],
         &["metrics", "--scope=metrics"],
     ]
-    .map(|it| add(&data_dir, it[0], &it[1..]));
+    .map(|args| add(&data_dir, args[0], &args[1..]));
     let node = Node::start_in(&data_dir, &[]);
     let without_ids = json!([{"tenant": "a"}, {"tenant": "b"}]);
     for key in [&write, &write_a] {
@@ -217,7 +217,7 @@ async fn syslog_ng_ships_a_log_past_an_erased_tenant_a_broken_line_and_an_outage
     let counts = async |node: &Node, ids: u32| {
         let total = async || {
             Some(at_noon(node, "acme").await)
-                .filter(|it| *it == ids)
+                .filter(|total| *total == ids)
                 .ok_or("less")
         };
         until("the shipped lines", total).await
@@ -247,7 +247,7 @@ async fn a_field_is_shown_only_for_its_tenant_and_a_wrong_key_is_counted() {
     }
     post(&node, "wrong", "/readings", &events).await;
     let warned =
-        ["a 1", "b timestamp 1", "c meta.ts 1"].map(|it| format!("warned ignored-time {it}"));
+        ["a 1", "b timestamp 1", "c meta.ts 1"].map(|row| format!("warned ignored-time {row}"));
     let found = flagged(&node, &key).await;
     assert_eq!((&*found[0], &found[1..]), ("refused key 2", &warned[..]));
 }

@@ -24,7 +24,7 @@ fn counts(usage: &Value) -> Vec<u64> {
     let buckets = usage["buckets"].as_array().expect("buckets").iter();
     let all = [&usage["total"]]
         .into_iter()
-        .chain(buckets.map(|it| &it["count"]));
+        .chain(buckets.map(|bucket| &bucket["count"]));
     all.map(|count| count.as_u64().expect("a count")).collect()
 }
 
@@ -197,8 +197,8 @@ async fn has_windows_and_cohorts_of(node: &Node, events: &[(u64, u64, u64)]) {
         let times = MAY - DAY + days.start * DAY..MAY - DAY + days.end * DAY;
         let seen = events
             .iter()
-            .filter(|it| it.0 == tenant && times.contains(&it.2));
-        BTreeSet::from_iter(seen.map(|it| it.1))
+            .filter(|event| event.0 == tenant && times.contains(&event.2));
+        BTreeSet::from_iter(seen.map(|event| event.1))
     };
     let days = "from=2025-05-01&to=2025-05-04&step=day";
     let (windows, _) = invoice(node, &format!("{days}&window=2&limit=5")).await;
@@ -238,8 +238,8 @@ async fn the_pages_of_several_partitions_have_the_usage_of_a_model() {
             let ids = |from, to| {
                 let seen = events
                     .iter()
-                    .filter(|it| it.0 == tenant && (from..to).contains(&it.2));
-                BTreeSet::from_iter(seen.map(|it| it.1))
+                    .filter(|event| event.0 == tenant && (from..to).contains(&event.2));
+                BTreeSet::from_iter(seen.map(|event| event.1))
             };
             let before = ids(0, if measure == "new" { from } else { 0 });
             ids(from, to).difference(&before).count() as u64

@@ -60,7 +60,11 @@ fn what_is_not_exact_is_marked_and_fails() {
     answers.extend([problem(503), (200, answer), problem(404)]);
     let (url, targets) = scripted(answers);
     assert!(failure(&url, "cohorts a --after t", "is not exact").contains("UTC, not exact\n"));
-    assert!(targets.try_iter().any(|it| it.ends_with("&after=t")));
+    assert!(
+        targets
+            .try_iter()
+            .any(|target| target.ends_with("&after=t"))
+    );
     assert!(failure(&url, "cohorts a --format csv", "is not exact").ends_with(",2,false\n"));
     let eventual = "cohorts a --consistency eventual";
     assert!(output(&url, eventual).contains("not exact"));

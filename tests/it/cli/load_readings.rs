@@ -82,7 +82,10 @@ fn overlapping_exports_count_once_and_a_voided_row_stays_void() {
 
 /// Loads readings of `cost` on May 2, with `id,cost,updated` for each.
 fn load_costs(node: &Node, rows: &str, flags: &str) -> Ran {
-    let rows = String::from_iter(rows.split(' ').map(|it| format!("2025-05-02 10:00,{it}\n")));
+    let rows = String::from_iter(
+        rows.split(' ')
+            .map(|row| format!("2025-05-02 10:00,{row}\n")),
+    );
     let (_dir, path) = file("a.csv", format!("time,id,cost,updated\n{rows}"));
     let zone = if flags.contains("--tz") {
         ""
@@ -117,7 +120,7 @@ fn a_load_tells_which_rows_the_service_has_otherwise() {
         assert!(ran.stderr.contains(remedy), "{ran:?}");
     }
     let summary = parsed(&load(later, "--revision 10 --json").stdout);
-    let counts = ["compared", "conflicting", "voided", "outranked"].map(|it| &summary[it]);
+    let counts = ["compared", "conflicting", "voided", "outranked"].map(|field| &summary[field]);
     assert_eq!(counts, [8, 0, 2, 0]);
     assert_eq!(total(&node, "cost"), "8");
 
@@ -181,7 +184,10 @@ fn exports_that_would_count_twice_get_a_warning_in_a_dry_run() {
         let ran = run(&Vec::from_iter(load.split(' ')));
         assert!(ran.status.success(), "{ran:?}");
         assert_eq!(ran.stderr.contains("warning"), warning.is_some(), "{ran:?}");
-        assert!(warning.is_none_or(|it| ran.stderr.contains(it)), "{ran:?}");
+        assert!(
+            warning.is_none_or(|text| ran.stderr.contains(text)),
+            "{ran:?}"
+        );
     }
 }
 

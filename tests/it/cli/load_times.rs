@@ -12,7 +12,9 @@ const DAYS: &str = "usage a --from 2025-05-01 --to 2025-05-04 --step day --json"
 fn counts(node: &Node, command: &str) -> Vec<u64> {
     let usage = parsed(&output(node.url(), command));
     let buckets = usage["buckets"].as_array().expect("buckets").iter();
-    buckets.filter_map(|it| it["count"].as_u64()).collect()
+    buckets
+        .filter_map(|bucket| bucket["count"].as_u64())
+        .collect()
 }
 
 #[test]

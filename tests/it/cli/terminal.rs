@@ -12,7 +12,8 @@ const NAME: &str = "a\u{202e}\u{2067}\u{200f}z";
 const ESCAPED: &str = r"a\u202e\u2067\u200fz";
 
 fn assert_is_harmless(shown: &str, line: &str) {
-    let is_raw = shown.contains(|it: char| !it.is_ascii() && NAME.contains(it));
+    let is_raw =
+        shown.contains(|character: char| !character.is_ascii() && NAME.contains(character));
     assert!(!is_raw && shown.contains("202e"), "{line}: {shown:?}");
 }
 

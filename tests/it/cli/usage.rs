@@ -102,8 +102,11 @@ fn names_stay_text_in_a_spreadsheet_and_in_a_path() {
     let node = Node::start(&[]);
     fill(&node, FIELDS.map(|(name, _)| (name, 1, 1)));
     let csv = output(node.url(), &format!("usage {MAY} --format csv"));
-    let names = csv.lines().filter_map(|it| it.split_once(",distinct,"));
-    assert!(names.map(|it| it.0).eq(FIELDS.map(|it| it.1)), "{csv}");
+    let names = csv.lines().filter_map(|line| line.split_once(",distinct,"));
+    assert!(
+        names.map(|split| split.0).eq(FIELDS.map(|case| case.1)),
+        "{csv}"
+    );
     for name in ["a/../b?c#d", "%41 é+"] {
         fill(&node, [(name, 1, 1)]);
         let url = node.url();

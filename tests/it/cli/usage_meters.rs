@@ -38,7 +38,7 @@ async fn each_format_has_the_amounts_of_the_api() {
     ];
     fill(
         &node,
-        readings.map(|it| (it.0, it.1, it.2, it.3.to_owned())),
+        readings.map(|row| (row.0, row.1, row.2, row.3.to_owned())),
     )
     .await;
     let out = |flags: &str| output(node.url(), &format!("usage --meter cost {MAY} {flags}"));

@@ -33,9 +33,9 @@ fn uses(node: &Node) -> [RequestBuilder; 7] {
 async fn statuses(node: &Node, headers: &[(&str, &str)]) -> Vec<u16> {
     let mut statuses = Vec::new();
     for request in uses(node) {
-        let request = headers
-            .iter()
-            .fold(request, |it, (name, value)| it.header(*name, *value));
+        let request = headers.iter().fold(request, |request, (name, value)| {
+            request.header(*name, *value)
+        });
         statuses.push(ApiResponse::of(request).await.status.as_u16());
     }
     statuses

@@ -257,7 +257,8 @@ fn what_openssl_makes_is_used_or_refused_with_its_cause() {
             .expect_err(make);
         assert!(refused.contains(told), "{refused}");
     }
-    let [file, key] = ["cert.pem", "key.pem"].map(|it| dir.path().join(it).display().to_string());
+    let [file, key] =
+        ["cert.pem", "key.pem"].map(|name| dir.path().join(name).display().to_string());
     let health = |make: &str| {
         sh(make).expect("made");
         let node = Node::start(&["--tls-cert-file", &file, "--tls-key-file", &key]);

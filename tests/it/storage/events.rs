@@ -83,7 +83,10 @@ async fn a_stopped_service_with_one_more_event_of_a_known_id_is_another_history(
         let restore = format!("restore --from folder --data-dir {to}");
         tells(dir.path(), &restore, 0, "Restored 515 items");
         let (_, origin) = origin::of_dir(&dir.path().join(to)).expect("read");
-        origin.and_then(|it| it.restored).expect("restored").epoch
+        origin
+            .and_then(|origin| origin.restored)
+            .expect("restored")
+            .epoch
     };
     let before = restore("a");
     assert_eq!(restore("b"), before);
@@ -140,7 +143,12 @@ async fn acknowledged_events_survive_kills_with_their_ids() {
         let mut posts = JoinSet::new();
         for at in 0..POSTS {
             let sent = events(&node, day, ids(at)).send();
-            posts.spawn(async move { (at, sent.await.is_ok_and(|it| it.status() == 200)) });
+            posts.spawn(async move {
+                (
+                    at,
+                    sent.await.is_ok_and(|response| response.status() == 200),
+                )
+            });
         }
         let first = posts.join_next().await.expect("a post").expect("no panic");
         node.kill();

@@ -63,7 +63,12 @@ async fn assert_full(node: &Node, counted: u64) {
     assert!(ready.text.contains("no room"), "{}", ready.text);
     assert_eq!(node.get("/readyz?for=reads").await.status, 200);
     let metrics = node.get("/metrics").await.text;
-    let says = |line: &str| assert!(metrics.lines().any(|its| its == line), "{line}:\n{metrics}");
+    let says = |line: &str| {
+        assert!(
+            metrics.lines().any(|metric| metric == line),
+            "{line}:\n{metrics}"
+        )
+    };
     says("headcount_store_full 1");
     says("headcount_ready{for=\"writes\"} 0");
     says("headcount_ready{for=\"reads\"} 1");
@@ -292,7 +297,7 @@ async fn a_purge_names_the_bytes_that_it_lacks() {
     assert_eq!(small.node.count("keep").await, 16 * POST_ITEMS);
 
     let (_, rest) = told.split_once("it lacks about ").expect("a number");
-    let lacking = rest.split(' ').next().and_then(|it| it.parse().ok());
+    let lacking = rest.split(' ').next().and_then(|word| word.parse().ok());
     let lacking: u64 = lacking.expect("a number");
     assert!(lacking < 16 * POST_ITEMS * 14, "{told}");
     small.disk.free_bytes(lacking);
@@ -328,7 +333,7 @@ async fn a_purge_completes_an_erasure_that_only_one_partition_had_room_for() {
 /// The paths of all files and directories below `dir`.
 fn tree(dir: &Path) -> Vec<std::path::PathBuf> {
     let entries = fs::read_dir(dir).into_iter().flatten();
-    let mut paths = Vec::from_iter(entries.map(|it| it.expect("listed").path()));
+    let mut paths = Vec::from_iter(entries.map(|entry| entry.expect("listed").path()));
     paths.extend(paths.clone().iter().flat_map(|path| tree(path)));
     paths.sort();
     paths

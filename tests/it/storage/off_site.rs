@@ -78,8 +78,9 @@ async fn a_lost_machine_is_restored_from_restic_with_its_keys() {
 async fn last_backup_ms(node: &Node) -> Option<u64> {
     let metrics = node.get("/metrics").await.text;
     let mut lines = metrics.lines();
-    let seconds = lines.find_map(|it| it.strip_prefix("headcount_last_backup_timestamp_seconds "));
-    let at_ms = seconds.map(|it| (it.parse::<f64>().expect("a number") * 1e3).round() as u64);
+    let seconds =
+        lines.find_map(|line| line.strip_prefix("headcount_last_backup_timestamp_seconds "));
+    let at_ms = seconds.map(|text| (text.parse::<f64>().expect("a number") * 1e3).round() as u64);
     let json = run(&["status", "--json", "--url", node.url()]).stdout;
     let json: Value = serde_json::from_str(&json).expect("JSON");
     assert_eq!(json["last_backup_ms"].as_u64(), at_ms);

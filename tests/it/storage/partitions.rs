@@ -36,7 +36,7 @@ async fn a_divided_service_answers_like_another_also_after_a_crash() {
         .clone();
     let sizes: Vec<u64> = counters
         .iter()
-        .filter_map(|it| it["items"].as_u64())
+        .filter_map(|counter| counter["items"].as_u64())
         .collect();
     assert_eq!(sizes.iter().sum::<u64>(), 1_001);
     assert!(
@@ -77,7 +77,9 @@ async fn a_tenant_with_half_of_all_ids_spreads_over_the_partitions() {
     post_all(&node, ids, |_| "large".to_owned()).await;
     let counters = node.get("/counters").await;
     let counters = counters.json["counters"].as_array().expect("a list").iter();
-    let sizes: Vec<u64> = counters.filter_map(|it| it["items"].as_u64()).collect();
+    let sizes: Vec<u64> = counters
+        .filter_map(|counter| counter["items"].as_u64())
+        .collect();
     eprintln!("items of each partition: {sizes:?}");
     let is_even = sizes.iter().all(|size| size.abs_diff(ids / 16) < ids / 160);
     assert!(sizes.len() == 16 && is_even, "{sizes:?}");

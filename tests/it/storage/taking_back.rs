@@ -101,7 +101,10 @@ async fn a_stopped_service_with_as_many_but_other_keys_is_another_history() {
         let restore = format!("restore --from folder --data-dir {to}");
         tells(dir.path(), &restore, 0, "Restored");
         let (_, origin) = origin::of_dir(&dir.path().join(to)).expect("read");
-        origin.and_then(|it| it.restored).expect("restored").epoch
+        origin
+            .and_then(|origin| origin.restored)
+            .expect("restored")
+            .epoch
     };
     let before = restore("a");
     assert_eq!(restore("b"), before);

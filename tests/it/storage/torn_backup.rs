@@ -54,7 +54,7 @@ async fn paused_backup(dir: &Path) -> (Node, Process) {
         let mut files = std::fs::read_dir(dir.join("all/p0of2"))
             .map_err(drop)?
             .flatten();
-        let is_there = files.any(|it| it.file_name().to_string_lossy().starts_with("run-"));
+        let is_there = files.any(|file| file.file_name().to_string_lossy().starts_with("run-"));
         is_there.then_some(()).ok_or(())
     });
     backup.pause();

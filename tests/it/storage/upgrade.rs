@@ -133,9 +133,9 @@ impl Upgraded {
 
     fn runs(&self) -> BTreeSet<PathBuf> {
         let list = |dir: &Path| dir.read_dir().into_iter().flatten().flatten();
-        let all = list(self.node.data_dir()).flat_map(|it| list(&it.path()).chain([it]));
-        let runs = all.filter(|it| it.file_name().to_string_lossy().starts_with("run-"));
-        runs.map(|it| it.path()).collect()
+        let all = list(self.node.data_dir()).flat_map(|entry| list(&entry.path()).chain([entry]));
+        let runs = all.filter(|entry| entry.file_name().to_string_lossy().starts_with("run-"));
+        runs.map(|run| run.path()).collect()
     }
 }
 
@@ -174,10 +174,10 @@ async fn assert_has(node: &Node, contents: Contents) {
         let path = format!("/items/acme/readings?meter=cost{filter}");
         let listed = node.get(&path).await.json;
         let entries = listed["readings"].as_array().expect("a list").iter();
-        let value = |it: &Value| Decimal::value(it["values"]["cost"].as_str()?).ok();
+        let value = |entry: &Value| Decimal::value(entry["values"]["cost"].as_str()?).ok();
         let sum = entries
             .filter_map(value)
-            .fold(Decimal::ZERO, |sum, it| sum + it);
+            .fold(Decimal::ZERO, |sum, cost| sum + cost);
         assert_eq!(sum.to_string(), cost, "{filter}");
     }
     for tenant in ["asd", "gone", "left"] {
@@ -246,7 +246,10 @@ async fn old_tenants_are_erased_purged_and_reopened() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn old_marks_are_purged_and_reopened_and_old_voids_stay() {
-    for (release, source, contents) in SOURCES.into_iter().filter(|it| it.2.voided.is_some()) {
+    for (release, source, contents) in SOURCES
+        .into_iter()
+        .filter(|source| source.2.voided.is_some())
+    {
         let mut service = Upgraded::from(release, source);
         service.run("purge");
         service.has(contents).await;
@@ -315,7 +318,7 @@ async fn old_readings_have_no_ids_until_they_are_posted_again() {
         let ids = async |node: &Node| {
             let listed = node.get("/items/acme/readings").await.json;
             let entries = listed["readings"].as_array().expect("a list").iter();
-            BTreeSet::from_iter(entries.map(|it| it["id"].as_str().map(str::to_owned)))
+            BTreeSet::from_iter(entries.map(|entry| entry["id"].as_str().map(str::to_owned)))
         };
         assert_eq!(ids(&service.node).await, [None].into());
         // An outranked revision, a voided id, and a later retry.

@@ -74,7 +74,7 @@ impl Books {
     /// Unfinished ones too.
     fn closings(&self) -> Vec<PathBuf> {
         let all = fs::read_dir(self.0.path()).expect("listed");
-        let mut all = Vec::from_iter(all.map(|it| it.expect("listed").path()));
+        let mut all = Vec::from_iter(all.map(|entry| entry.expect("listed").path()));
         all.retain(|path| path.is_dir());
         all.sort();
         all
@@ -99,7 +99,9 @@ impl Books {
     /// What all closings leave of a tenant, as [`by_value`] has it.
     fn billed(&self, tenant: &str) -> BTreeMap<String, i64> {
         let lines = self.entries().into_iter();
-        by_value(&Vec::from_iter(lines.filter(|it| it["tenant"] == tenant)))
+        by_value(&Vec::from_iter(
+            lines.filter(|entry| entry["tenant"] == tenant),
+        ))
     }
 }
 
@@ -112,16 +114,16 @@ fn entries(closing: &Path) -> Vec<Value> {
 /// How often each value of an entry is there, by the sum of its signs.
 fn by_value(entries: &[Value]) -> BTreeMap<String, i64> {
     let mut times = BTreeMap::new();
-    for it in entries {
-        for value in it["values"].as_object().expect("values") {
+    for entry in entries {
+        for value in entry["values"].as_object().expect("values") {
             let key = json!([
-                it["id"],
-                it["time"],
-                it["revision"],
-                it["dimensions"],
+                entry["id"],
+                entry["time"],
+                entry["revision"],
+                entry["dimensions"],
                 value
             ]);
-            *times.entry(key.to_string()).or_default() += it["sign"].as_i64().unwrap_or(1);
+            *times.entry(key.to_string()).or_default() += entry["sign"].as_i64().unwrap_or(1);
         }
     }
     times.retain(|_, times| *times != 0);
@@ -192,8 +194,11 @@ async fn a_closing_has_its_period_and_what_has_changed_in_earlier_ones() {
     let voided = books
         .entries()
         .into_iter()
-        .filter(|it| it["voided"] == true);
-    assert_eq!(Vec::from_iter(voided.map(|it| it["id"].clone())), ["3"]);
+        .filter(|entry| entry["voided"] == true);
+    assert_eq!(
+        Vec::from_iter(voided.map(|entry| entry["id"].clone())),
+        ["3"]
+    );
     for (line, _) in proxy.requests.lock().iter() {
         assert!(
             line.contains("consistency=strong") && !line.contains("still"),
