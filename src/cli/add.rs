@@ -192,7 +192,7 @@ pub(super) async fn post(
         let (error, may_count) = match target.post(client, body, false).await {
             Ok(posted) if posted.accepted == sent => {
                 // If a failed attempt counted the ids, its retry reports them as known.
-                let told = posted.new.filter(|&it| doubted <= accepted || it == sent);
+                let told = posted.new.filter(|&new| doubted <= accepted || new == sent);
                 new = new.zip(told).map(|(sum, told)| sum.saturating_add(told));
                 (accepted, retry) = (accepted + part.len(), Retry::new(args));
                 continue;

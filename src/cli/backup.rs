@@ -129,13 +129,13 @@ fn next_step(args: &RestoreArgs, copied: &Copied) -> String {
     let path = &args.store.dir.data_dir;
     let dir = path.display();
     if let Some(name) = &args.name {
-        let settings = copied.division.as_ref().map(|it| {
+        let settings = copied.division.as_ref().map(|division| {
             format!(
                 " Coordinators need `--partitions {} --replicas {} --placement {} --counters {}`.",
-                it.partitioning.count(),
-                it.replicas,
-                format!("{:?}", it.placement).to_lowercase(),
-                it.counters
+                division.partitioning.count(),
+                division.replicas,
+                format!("{:?}", division.placement).to_lowercase(),
+                division.counters
             )
         });
         return format!(

@@ -32,7 +32,7 @@ impl Doubt {
                 ..CountsRequest::default()
             };
             let counts = client.counts(&request).await.ok()?;
-            counts.iter().find(|it| it.exact && it.count == 0)?;
+            counts.iter().find(|row| row.exact && row.count == 0)?;
             Some(match has_readings().await {
                 Some(true) => Self::OnlyReadings,
                 _ => Self::NoItems,

@@ -55,7 +55,7 @@ fn list(parser: &Command, names: &'static str) -> StyledStr {
 
 /// Moves the examples of all commands into their templates, which clap does not wrap.
 fn with_examples(command: Command, body: &str) -> Command {
-    let command = command.mut_subcommands(|it| with_examples(it, "{all-args}"));
+    let command = command.mut_subcommands(|subcommand| with_examples(subcommand, "{all-args}"));
     match command.get_after_help().map(ToString::to_string) {
         Some(examples) => command.help_template(format!("{HEAD}{body}\n\n{examples}")),
         None => command,

@@ -61,5 +61,7 @@ impl Layout {
 /// Escapes control characters as JSON does, so JSON keeps its meaning. Those that set the direction
 /// of text are valid in names, and are escaped only for a terminal, where they can reverse a count.
 pub(super) fn visible(text: &str, terminal: bool) -> Cow<'_, str> {
-    escaped(text, |it| it.is_control() || terminal && turns_text(it))
+    escaped(text, |character| {
+        character.is_control() || terminal && turns_text(character)
+    })
 }

@@ -21,7 +21,7 @@ pub(super) fn refuse_urls(
 ) -> Result<(), String> {
     for arg in command.get_arguments().filter(|arg| is_path(arg)) {
         let mut values = matches.get_raw(arg.get_id().as_str()).into_iter().flatten();
-        if let Some(scheme) = values.find_map(|it| scheme_of(it.to_str()?)) {
+        if let Some(scheme) = values.find_map(|path| scheme_of(path.to_str()?)) {
             return Err(match arg.get_long() {
                 Some(key) => sources.line(key, IS_URL),
                 // The rest may have a password.
@@ -30,7 +30,7 @@ pub(super) fn refuse_urls(
         }
     }
     let chosen = matches.subcommand();
-    match chosen.and_then(|(name, its)| Some((command.find_subcommand(name)?, its))) {
+    match chosen.and_then(|(name, matches)| Some((command.find_subcommand(name)?, matches))) {
         Some((command, matches)) => refuse_urls(command, matches, sources),
         None => Ok(()),
     }

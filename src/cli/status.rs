@@ -193,7 +193,11 @@ impl ClusterStatus {
         let head = [head.map(str::to_owned)].into_iter();
         text += &table(2, head.chain(rows).collect());
         // All queues are of one type.
-        if let Some(caveat) = self.counters.iter().find_map(|it| it.caveat.as_ref()) {
+        if let Some(caveat) = self
+            .counters
+            .iter()
+            .find_map(|counter| counter.caveat.as_ref())
+        {
             let _ = writeln!(text, "\nnote: {caveat}");
         }
         for note in &self.notes {
@@ -231,7 +235,10 @@ fn state(counter: &CounterStatus) -> &str {
 /// The partitions without a complete replica that consumes, each with the state of its replicas.
 fn partitions_down(counters: &[CounterStatus]) -> BTreeMap<u16, String> {
     let mut all = BTreeMap::<u16, Vec<_>>::new();
-    for (partition, counter) in counters.iter().filter_map(|it| Some((it.partition?, it))) {
+    for (partition, counter) in counters
+        .iter()
+        .filter_map(|counter| Some((counter.partition?, counter)))
+    {
         let state = match state(counter) {
             "complete" if counter.problem.is_some() => "not consuming",
             state => state,
@@ -247,7 +254,9 @@ fn partitions_down(counters: &[CounterStatus]) -> BTreeMap<u16, String> {
         } else {
             "down"
         };
-        let each = replicas.iter().map(|(name, it)| format!("{name} is {it}"));
+        let each = replicas
+            .iter()
+            .map(|(name, state)| format!("{name} is {state}"));
         let each = Vec::from_iter(each).join(", ");
         (!has("complete")).then(|| (partition, format!("{what} ({each})")))
     });
@@ -271,7 +280,7 @@ fn notes(counter: &CounterStatus) -> Vec<Note> {
             "readings",
             counter
                 .conflicting_readings
-                .map(|it| format!("{it} {CONFLICTING}")),
+                .map(|count| format!("{count} {CONFLICTING}")),
         ),
     ];
     let notes = notes.into_iter().filter_map(|(about, text)| {
@@ -288,14 +297,15 @@ fn notes(counter: &CounterStatus) -> Vec<Note> {
 fn node_of(replica: &CounterStatus) -> &str {
     let split = replica
         .partition
-        .and_then(|it| replica.name.rsplit_once(&format!("-p{it}")));
+        .and_then(|partition| replica.name.rsplit_once(&format!("-p{partition}")));
     split.map_or(&replica.name, |(node, _)| node)
 }
 
 /// A note for each node whose certificate needs to be renewed.
 fn certificate_notes(nodes: &Nodes, now_ms: u64) -> Vec<CertificateNote> {
     let counters = nodes.counters.iter();
-    let counters = counters.filter_map(|it| Some((node_of(it), it.certificate_expires_ms?)));
+    let counters =
+        counters.filter_map(|counter| Some((node_of(counter), counter.certificate_expires_ms?)));
     let own = nodes.certificate_expires_ms.map(|ms| ("this node", ms));
     let all = own.into_iter().chain(BTreeMap::from_iter(counters));
     let notes = all.filter_map(|(node, expires_ms)| {
@@ -340,19 +350,19 @@ fn flagged(rows: &[FlaggedItems]) -> String {
     let mut text = String::new();
     let same = |a: &FlaggedItems, b: &FlaggedItems| a.outcome == b.outcome && a.reason == b.reason;
     for (at, latest) in rows.iter().enumerate() {
-        if rows[..at].iter().any(|it| same(it, latest)) {
+        if rows[..at].iter().any(|row| same(row, latest)) {
             continue;
         }
-        let all = || rows[at..].iter().filter(|it| same(it, latest));
+        let all = || rows[at..].iter().filter(|row| same(row, latest));
         let unit = if latest.posts > 0 { "posts" } else { "items" };
-        let count = HumanCount(all().map(|it| it.items + it.posts).sum());
+        let count = HumanCount(all().map(|row| row.items + row.posts).sum());
         let (outcome, reason) = (latest.outcome.replace('-', " "), &latest.reason);
         let mut parts = vec![format!("{unit} {outcome} ({reason}): {count}")];
         parts.push(format!("last {} s ago", latest.last_ms_ago / 1_000));
-        parts.extend(latest.field.as_ref().map(|it| format!("field {it}")));
-        let mut tenants = all().filter_map(|it| it.tenant.as_ref());
+        parts.extend(latest.field.as_ref().map(|field| format!("field {field}")));
+        let mut tenants = all().filter_map(|row| row.tenant.as_ref());
         let named = tenants.by_ref().take(FLAGGED_TENANTS_MAX);
-        parts.extend(named.map(|it| format!("tenant {it:?}")));
+        parts.extend(named.map(|tenant| format!("tenant {tenant:?}")));
         parts.extend(tenants.next().map(|_| "and more".to_owned()));
         let _ = writeln!(text, "\n{}\n  {}", parts.join(", "), latest.advice);
     }
@@ -517,7 +527,10 @@ mod tests {
         ]});
         let nodes = serde_json::from_value(nodes).expect("nodes");
         status.certificates = certificate_notes(&nodes, 3_000);
-        let noted = status.certificates.iter().map(|it| (&*it.node, it.expired));
+        let noted = status
+            .certificates
+            .iter()
+            .map(|note| (&*note.node, note.expired));
         assert_eq!(Vec::from_iter(noted), [("this node", false), ("a", true)]);
         assert!(status.is_healthy(), "they answer, so somebody trusts them");
         status.counters[1].state = "incomplete".into();
@@ -563,7 +576,7 @@ mod tests {
     fn a_node_is_told_the_memory_for_all_its_replicas() {
         let replica = |partition, name, mib: Option<u64>| CounterStatus {
             partition,
-            memory_wanted_bytes: mib.map(|it| it << 20),
+            memory_wanted_bytes: mib.map(|mib| mib << 20),
             ..counter(name, "complete")
         };
         let notes = memory_notes(&[
@@ -573,7 +586,7 @@ mod tests {
             replica(None, "c", Some(20_000)),
         ]);
         assert_eq!(
-            Vec::from_iter(notes.iter().map(|it| &*it.counter)),
+            Vec::from_iter(notes.iter().map(|note| &*note.counter)),
             ["a-p1", "c"]
         );
         assert!(notes[0].text.ends_with("--memory-mb 320"), "{notes:?}");

@@ -342,7 +342,11 @@ impl DivisionArgs {
                 .map_or(Ok(()), |_| invalid("counters-file", fault));
         }
         let (counters, holders) = (self.counters().present(), self.whole().holders());
-        let holds = |counter| holders.iter().any(|it| it.present.contains_key(counter));
+        let holds = |counter| {
+            holders
+                .iter()
+                .any(|partition| partition.present.contains_key(counter))
+        };
         if !counters.iter().all(holds) {
             let fault = "it must be so large that each counter holds one: at least the number of \
                          counters, divided by replicas if the placement is balanced";
@@ -380,7 +384,11 @@ mod tests {
         let args = DivisionArgs::of_flags;
         let all = "--partitions 8 --replicas 2 --placement neighbours --counters c1,c2,+c3";
         let cluster = args(all).whole();
-        let following = |flags| args(flags).following(&cluster).map(|it| it.whole());
+        let following = |flags| {
+            args(flags)
+                .following(&cluster)
+                .map(|division| division.whole())
+        };
         for flags in [
             "",
             "--partitions 8",
@@ -390,7 +398,7 @@ mod tests {
             assert_eq!(following(flags).as_ref(), Ok(&cluster), "{flags}");
         }
         for own in ["--counters c1,c2", "--counters c1,c2,+c3,-c1"] {
-            let counters = following(own).map(|it| it.counters);
+            let counters = following(own).map(|division| division.counters);
             assert_eq!(counters.as_ref(), Ok(args(own).counters()));
         }
         for other in [

@@ -73,7 +73,10 @@ impl BrokerWatch {
         let names = coordinator.counter_names();
         let counters = names.iter().filter_map(|name| CounterName::new(name));
         let counters: Vec<CounterName> = counters.take(COUNTERS_MAX).collect();
-        let queues: Vec<Vec<String>> = counters.iter().map(|it| self.amqp.queues(it)).collect();
+        let queues: Vec<Vec<String>> = counters
+            .iter()
+            .map(|counter| self.amqp.queues(counter))
+            .collect();
         let vhost = &self.amqp.vhost().to_owned();
         let looked = self.client.look(vhost, &queues.concat()).await;
         let placement = match looked {
@@ -104,7 +107,11 @@ impl BrokerWatch {
 
     /// Logs when policies can no longer be checked.
     fn note_policies(&mut self, look: &Look) {
-        let lacks = look.queues.iter().flatten().any(|it| it.policy.is_null());
+        let lacks = look
+            .queues
+            .iter()
+            .flatten()
+            .any(|queue| queue.policy.is_null());
         if lacks && !self.lacks_policies {
             tracing::warn!(
                 "management API does not report the policies of queues; check that none drops \

@@ -59,8 +59,8 @@ pub async fn coordinator(
     let (parts, epoch) = (partitions(&division.whole(), &amqp.prefix), new_epoch()?);
     let url = config.common.tls.url_at(&address);
     let mut nodes = start_all(&config, &parts, url, &amqp, epoch, &supervisor)?;
-    let coordinator = partitioned(nodes.iter().map(|it| it.coordinator.clone()).collect())?;
-    let conflicts = Vec::from_iter(nodes.iter_mut().filter_map(|it| it.conflicts.take()));
+    let coordinator = partitioned(nodes.iter().map(|node| node.coordinator.clone()).collect())?;
+    let conflicts = Vec::from_iter(nodes.iter_mut().filter_map(|node| node.conflicts.take()));
 
     let app = App::new(coordinator.clone(), config.api.http(), metrics)
         .with_dated_items(config.api.date_items)

@@ -89,7 +89,7 @@ impl Server {
         open: impl FnOnce() -> Result<T, NodeError>,
     ) -> Result<T, NodeError> {
         let parts = part_dirs(data_dir);
-        if !is_converted_at_start(data_dir) && !parts.iter().any(|it| is_converted_at_start(it)) {
+        if !is_converted_at_start(data_dir) && !parts.iter().any(|dir| is_converted_at_start(dir)) {
             return open();
         }
         let (runtime, Endpoints { all, probes, .. }) = (Handle::current(), &self.endpoints);
@@ -97,8 +97,12 @@ impl Server {
         let opened = opened.map(drop).shared();
         let answer = async {
             if timeout(QUIET_CONVERSION, opened.clone()).await.is_err() {
-                let serve = |it| {
-                    http::serve_meanwhile(it, http::converting_routes(), opened.clone().boxed())
+                let serve = |listener| {
+                    http::serve_meanwhile(
+                        listener,
+                        http::converting_routes(),
+                        opened.clone().boxed(),
+                    )
                 };
                 join_all(probes.iter().chain([all]).map(serve)).await;
             }

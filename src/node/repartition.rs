@@ -174,7 +174,7 @@ fn divide(
     progress: impl Fn(u64, u64),
 ) -> Result<Recount, RepartitionError> {
     let dirs = local_dirs(to, partitioning)?;
-    let old = sources.iter().map(|it| origin::of_dir(&it.path));
+    let old = sources.iter().map(|source| origin::of_dir(&source.path));
     let old: Vec<_> = old.collect::<Result<_, _>>()?;
     let mut stores = Vec::new();
     for dir in &dirs {
@@ -205,7 +205,7 @@ fn divide(
         store.close()?;
         let found = verify(dir, memory_bytes)?.ok();
         refuse_if(
-            found.as_ref().is_some_and(|it| it.orphans > 0),
+            found.as_ref().is_some_and(|recount| recount.orphans > 0),
             dir,
             ORPHANS,
         )?;
@@ -227,7 +227,7 @@ fn origin_after(old: &[(Identity, Option<Origin>)], dir: &Path) -> Result<Origin
     let origins = old.iter().map(|(_, origin)| origin.as_ref());
     let is_identified = origins.clone().flatten().any(is_identified);
     let oldest = origins
-        .map(|it| Some(it?.restored?.taken_at_ms))
+        .map(|origin| Some(origin?.restored?.taken_at_ms))
         .min()
         .flatten();
     let restored = oldest

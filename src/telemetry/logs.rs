@@ -189,7 +189,13 @@ mod tests {
     #[test]
     fn auto_is_json_where_no_person_looks() {
         let formats = [LogFormat::Auto, LogFormat::Text, LogFormat::Json];
-        assert_eq!(formats.map(|it| it.is_json(true)), [false, false, true]);
-        assert_eq!(formats.map(|it| it.is_json(false)), [true, false, true]);
+        assert_eq!(
+            formats.map(|format| format.is_json(true)),
+            [false, false, true]
+        );
+        assert_eq!(
+            formats.map(|format| format.is_json(false)),
+            [true, false, true]
+        );
     }
 }

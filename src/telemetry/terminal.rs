@@ -8,8 +8,8 @@ use std::borrow::Cow;
 use std::io::{self, IsTerminal, Write};
 
 /// Whether a character sets the direction of the text that follows it.
-pub(crate) fn turns_text(it: char) -> bool {
-    matches!(it, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+pub(crate) fn turns_text(character: char) -> bool {
+    matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// Escapes the characters for which `is_escaped` holds, which must be below U+10000.
@@ -17,24 +17,26 @@ pub(crate) fn escaped(text: &str, is_escaped: impl Fn(char) -> bool) -> Cow<'_, 
     if !text.contains(&is_escaped) {
         return text.into();
     }
-    let shown = text.chars().map(|it| {
-        if is_escaped(it) {
-            format!("\\u{:04x}", u32::from(it))
+    let shown = text.chars().map(|character| {
+        if is_escaped(character) {
+            format!("\\u{:04x}", u32::from(character))
         } else {
-            it.to_string()
+            character.to_string()
         }
     });
     shown.collect()
 }
 
 /// The rest of Unicode's `Bidi_Control`: invisible letters, which move the digits beside them.
-fn is_directed(it: char) -> bool {
-    turns_text(it) || matches!(it, '\u{61c}' | '\u{200e}' | '\u{200f}')
+fn is_directed(character: char) -> bool {
+    turns_text(character) || matches!(character, '\u{61c}' | '\u{200e}' | '\u{200f}')
 }
 
 /// Lines as `stream` gets them. A terminal gets no control characters but newlines and tabs.
 pub(crate) fn shown_on<'t>(stream: &impl IsTerminal, text: &'t str) -> Cow<'t, str> {
-    let is_obeyed = |it: char| is_directed(it) || it.is_control() && !matches!(it, '\n' | '\t');
+    let is_obeyed = |character: char| {
+        is_directed(character) || character.is_control() && !matches!(character, '\n' | '\t')
+    };
     if stream.is_terminal() {
         escaped(text, is_obeyed)
     } else {

@@ -91,9 +91,17 @@ fn name_or_none(text: &str) -> Result<String, String> {
 
 impl CloseArgs {
     pub(super) fn options(&self) -> Options {
-        let one = self.tenant.as_ref().map(|it| it.as_str().to_owned());
-        let named =
-            |names: &Vec<String>| names.iter().filter(|it| !it.is_empty()).cloned().collect();
+        let one = self
+            .tenant
+            .as_ref()
+            .map(|tenant| tenant.as_str().to_owned());
+        let named = |names: &Vec<String>| {
+            names
+                .iter()
+                .filter(|name| !name.is_empty())
+                .cloned()
+                .collect()
+        };
         Options {
             folder: self.folder.clone(),
             url: self.node.url.clone(),

@@ -65,7 +65,7 @@ fn print_lines(lines: impl Iterator<Item = Result<String, Error>>) -> Result<boo
 pub(super) fn print_ndjson(closing: &Closing) -> Result<bool, Error> {
     // Serializing fails only for maps with keys that are not strings.
     let json = |total: Total| serde_json::to_string(&total).unwrap_or_default();
-    print_lines(closing.totals()?.map(|it| it.map(json)))
+    print_lines(closing.totals()?.map(|total| total.map(json)))
 }
 
 fn span(from: &str, to: &str) -> String {
@@ -77,7 +77,7 @@ fn span(from: &str, to: &str) -> String {
 
 fn cells(texts: [String; 4], value: Decimal, count: i64) -> Cells {
     let terminal = std::io::stdout().is_terminal();
-    let [tenant, meter, group, period] = texts.map(|it| visible(&it, terminal).into_owned());
+    let [tenant, meter, group, period] = texts.map(|text| visible(&text, terminal).into_owned());
     let value = value.to_string();
     let (whole, fraction) = value.split_at(value.find('.').unwrap_or(value.len()));
     let [whole, count] = [whole, &count.to_string()].map(with_commas);
@@ -122,8 +122,11 @@ impl Widths {
 
 /// Prints the totals of the period, or the adjustments; after several tenants, their sums.
 fn print_table(closing: &Closing, heading: &str, is_adjustment: bool) -> Result<bool, Error> {
-    let is_shown =
-        |it: &Result<Total, _>| !it.as_ref().is_ok_and(|it| it.adjustment != is_adjustment);
+    let is_shown = |total: &Result<Total, _>| {
+        !total
+            .as_ref()
+            .is_ok_and(|total| total.adjustment != is_adjustment)
+    };
     let (mut widths, mut sums) = (Widths::default(), BTreeMap::<_, (Decimal, i64)>::new());
     let (mut first, mut has_several) = (None, false);
     for total in closing.totals()?.filter(is_shown) {
@@ -141,14 +144,15 @@ fn print_table(closing: &Closing, heading: &str, is_adjustment: bool) -> Result<
             cells(texts, value, count)
         });
     let sums = Vec::from_iter(sums);
-    sums.iter().for_each(|it| widths.fit(it));
+    sums.iter().for_each(|row| widths.fit(row));
     let none = if first.is_none() { " none" } else { "" };
     let rows = closing
         .totals()?
         .filter(is_shown)
-        .map(|it| it.map(cells_of));
+        .map(|total| total.map(cells_of));
     let rows = rows.chain(sums.into_iter().map(Ok));
-    Ok(print(&format!("{heading}:{none}\n")) && print_lines(rows.map(|it| Ok(widths.line(&it?))))?)
+    Ok(print(&format!("{heading}:{none}\n"))
+        && print_lines(rows.map(|row| Ok(widths.line(&row?))))?)
 }
 
 pub(super) fn print_tables(closing: &Closing, is_dry_run: bool) -> Result<bool, Error> {

@@ -111,10 +111,10 @@ pub(super) struct Amounts {
 
 impl Amounts {
     pub(super) fn new(options: Option<&ReadingOptions>) -> Self {
-        let meters = options.iter().flat_map(|it| &it.values);
+        let meters = options.iter().flat_map(|options| &options.values);
         Self {
-            meters: (meters.map(|it| (it.name.clone(), Meter::default()))).collect(),
-            as_posted: options.is_some_and(|it| it.as_posted),
+            meters: (meters.map(|column| (column.name.clone(), Meter::default()))).collect(),
+            as_posted: options.is_some_and(|options| options.as_posted),
             ..Self::default()
         }
     }
@@ -202,7 +202,7 @@ impl Amounts {
 
     fn sums(&self, sum: impl Fn(&Meter) -> Decimal) -> Sums {
         let meters = self.meters.iter();
-        Sums::from_iter(meters.map(|(name, it)| (name.clone(), sum(it).to_string())))
+        Sums::from_iter(meters.map(|(name, meter)| (name.clone(), sum(meter).to_string())))
     }
 
     /// The warning about repeated ids, if there are any. A void is for ever, so it is advised only
@@ -236,7 +236,7 @@ impl Amounts {
             "{place}: the id {id:?} repeats. An id counts once, which leaves out {least}{} {rows} \
              with {}. {remedy}",
             HumanCount(self.repeated),
-            listed(&self.sums(|it| it.left_out)),
+            listed(&self.sums(|meter| meter.left_out)),
         ))
     }
 
@@ -247,18 +247,18 @@ impl Amounts {
     }
 
     pub(super) fn has_left_out(&self) -> bool {
-        self.meters.values().any(|it| it.of_nulls.is_some())
+        self.meters.values().any(|meter| meter.of_nulls.is_some())
     }
 
     /// `None` if no values are read.
     pub(super) fn told(&self) -> Option<Told> {
         (!self.meters.is_empty()).then(|| Told {
-            totals: self.sums(|it| it.total),
+            totals: self.sums(|meter| meter.total),
             shared: self.shared,
             repeated: self.repeated,
-            left_out_by_repeats: self.sums(|it| it.left_out),
+            left_out_by_repeats: self.sums(|meter| meter.left_out),
             left_out_totals: (self.meters.iter())
-                .filter_map(|(name, it)| Some((name.clone(), it.of_nulls?.to_string())))
+                .filter_map(|(name, meter)| Some((name.clone(), meter.of_nulls?.to_string())))
                 .collect(),
             all_compared: !self.is_full,
             more_meters: self.more_meters,

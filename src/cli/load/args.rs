@@ -172,7 +172,7 @@ impl Args for AsPosted {
         const CONFLICTS: &str = "id_column tenant_column time_column value_columns \
             dimension_columns decimal revision_column id_from_row nulls no_header quotes delimiter \
             sheet";
-        if (command.get_arguments()).any(|it| it.get_long() == Some("readings")) {
+        if (command.get_arguments()).any(|arg| arg.get_long() == Some("readings")) {
             return command;
         }
         let flag = Arg::new(AS_POSTED)
@@ -192,7 +192,7 @@ impl Args for AsPosted {
 }
 
 fn decimal(text: &str) -> Result<char, &'static str> {
-    let point = text.parse().ok().filter(|it| matches!(it, '.' | ','));
+    let point = text.parse().ok().filter(|point| matches!(point, '.' | ','));
     point.ok_or("use . for amounts like 1,137.50, or , for those like 1.137,50")
 }
 
@@ -207,7 +207,7 @@ fn quotes() -> impl TypedValueParser<Value = Quotes> {
     let named = |name| {
         Quotes::ALL
             .into_iter()
-            .find(|it| it.name() == name)
+            .find(|quotes| quotes.name() == name)
             .unwrap_or_default()
     };
     PossibleValuesParser::new(Quotes::ALL.map(Quotes::name)).map(named)
@@ -242,7 +242,9 @@ impl LoadArgs {
         Options {
             format: match self.format.as_deref() {
                 Some(JSONL) => Some(Format::Ndjson),
-                name => Format::ALL.into_iter().find(|it| Some(it.name()) == name),
+                name => Format::ALL
+                    .into_iter()
+                    .find(|format| Some(format.name()) == name),
             },
             delimiter: self.delimiter,
             quotes: self.quotes,

@@ -35,10 +35,13 @@ pub(super) fn write_item(body: &mut Vec<u8>, id: &str, tenant: &str, time: Optio
 pub(super) fn write_reading(body: &mut Vec<u8>, reading: &Reading<'_>) {
     let options = reading.columns;
     write_keys(body, reading.id, reading.tenant, reading.time_ms);
-    let values = reading.values.iter().map(|it| it.map(|it| it.to_string()));
+    let values = reading
+        .values
+        .iter()
+        .map(|amount| amount.map(|decimal| decimal.to_string()));
     write_named(body, b",\"values\":", &options.values, values);
     let dimensions = reading.dimensions.iter();
-    let dimensions = dimensions.map(|it| Some(it).filter(|it| !it.is_empty()));
+    let dimensions = dimensions.map(|text| Some(text).filter(|text| !text.is_empty()));
     write_named(body, b",\"dimensions\":", &options.dimensions, dimensions);
     if let revision @ 1.. = reading.revision {
         body.extend_from_slice(format!(",\"revision\":{revision}").as_bytes());
@@ -119,7 +122,7 @@ impl SourceBatch {
         }
         let mut tenants = BTreeSet::new();
         for item in self.items() {
-            tenants.extend(serde_json::from_slice(&item).map(|it: Named| it.tenant));
+            tenants.extend(serde_json::from_slice(&item).map(|named: Named| named.tenant));
             if tenants.len() >= most {
                 break;
             }

@@ -211,7 +211,7 @@ impl<'a> Cutter<'a> {
         totals.read_invalid.add(1);
         totals.refused.add(1);
         let place = element
-            .map(|it| format!("element {it}: "))
+            .map(|index| format!("element {index}: "))
             .unwrap_or_default();
         let detail = format!("{place}{problem}");
         if !args.skip_invalid && !args.dry_run {
@@ -320,7 +320,7 @@ impl<'a> Cutter<'a> {
     /// Called before each wait for input.
     pub(super) fn tick(&mut self, is_regular: bool) -> Result<(), ReadError> {
         let checked_since = self.progress.checked_since.filter(|_| !is_regular);
-        if checked_since.is_some_and(|it| it.elapsed() >= LOOK_AHEAD_MAX) {
+        if checked_since.is_some_and(|since| since.elapsed() >= LOOK_AHEAD_MAX) {
             return Err(ReadError::Stopped);
         }
         if self.begun.elapsed() >= AGE_MAX {

@@ -36,9 +36,13 @@ struct Row {
 
 impl Row {
     fn add(&mut self, reading: &Reading<'_>) {
-        let names = reading.columns.dimensions.iter().map(|it| it.name.as_str());
-        let texts = reading.dimensions.iter().map(|it| &**it);
-        let mut dimensions = Vec::from_iter(names.zip(texts).filter(|it| !it.1.is_empty()));
+        let names = reading
+            .columns
+            .dimensions
+            .iter()
+            .map(|column| column.name.as_str());
+        let texts = reading.dimensions.iter().map(|text| &**text);
+        let mut dimensions = Vec::from_iter(names.zip(texts).filter(|(_, text)| !text.is_empty()));
         let rank = (
             reading.revision,
             reading.time_ms.unwrap_or(0).unsigned_abs(),
@@ -75,11 +79,14 @@ fn is_same(meter: &str, own: &Version, stored: &MeterValue) -> bool {
         own.parts(),
         parse_instant_ms(&stored.time, Numbers::Plain, None),
     );
-    let dimensions = stored.dimensions.iter().map(|it| (&**it.0, &**it.1));
+    let dimensions = stored
+        .dimensions
+        .iter()
+        .map(|(name, text)| (&**name, &**text));
     own.value(meter)
-        .is_some_and(|it| it.to_string() == stored.value)
+        .is_some_and(|amount| amount.to_string() == stored.value)
         && own.dimensions().eq(dimensions)
-        && time.is_ok_and(|it| it.unsigned_abs().abs_diff(own.time_ms) < OTHER_TIME_MS)
+        && time.is_ok_and(|time_ms| time_ms.unsigned_abs().abs_diff(own.time_ms) < OTHER_TIME_MS)
 }
 
 /// A uniform sample of ids: those with the least hashes.
@@ -93,7 +100,7 @@ impl Sample {
     pub(super) fn add(&mut self, reading: &Reading<'_>) {
         let key = self.hasher.hash_one((reading.tenant, reading.id));
         let is_full = self.rows.len() == SAMPLE_ROWS_MAX;
-        if is_full && self.rows.last_key_value().is_some_and(|it| *it.0 < key) {
+        if is_full && self.rows.last_key_value().is_some_and(|last| *last.0 < key) {
             return;
         }
         let row = self.rows.entry(key).or_insert_with(|| Row {
@@ -197,7 +204,7 @@ impl Compared {
     pub(super) fn text(self) -> String {
         let counts = self
             .counts()
-            .map(|it| format!("{} {}", HumanCount(it.0), it.1));
+            .map(|count| format!("{} {}", HumanCount(count.0), count.1));
         let counts = Vec::from_iter(counts).join(", ");
         let sample = format!("Of a sample of {} rows", HumanCount(self.compared));
         match (self.is_sample, counts.is_empty()) {
@@ -244,7 +251,7 @@ impl Compared {
 /// same: one `--revision` for different ones would let an older row win.
 pub(super) fn correct_it(revision: Option<u64>) -> String {
     match revision {
-        Some(it) => format!("load them with --revision {}", it.saturating_add(1)),
+        Some(revision) => format!("load them with --revision {}", revision.saturating_add(1)),
         None => "give each a greater revision of its own, as by --revision-column".to_owned(),
     }
 }

@@ -133,7 +133,7 @@ impl Load {
     fn new(args: &LoadArgs, target: Target) -> Result<Self, LoadError> {
         let options = args.options(target);
         let readings = options.readings.as_ref();
-        (readings.map_or(Ok(()), |it| it.check())).map_err(LoadError::Flags)?;
+        (readings.map_or(Ok(()), |readings| readings.check())).map_err(LoadError::Flags)?;
         Ok(Self {
             args: args.clone(),
             amounts: Mutex::new(Amounts::new(readings)),
@@ -287,10 +287,12 @@ async fn post_all(load: &Load, client: Option<PublicClient>, mut batches: Batche
         && let Some(first) = batches.as_mut().peek().await
     {
         let tenants = first.tenants(DOUBTED_TENANTS_MAX);
-        let doubts = tenants.iter().map(|it| Doubt::of(&client, it, load.target));
+        let doubts = tenants
+            .iter()
+            .map(|tenant| Doubt::of(&client, tenant, load.target));
         for (doubt, tenant) in join_all(doubts).await.into_iter().zip(&tenants) {
             // A file may well have tenants that were never loaded.
-            if let Some(doubt) = doubt.filter(|it| *it != Doubt::NoItems) {
+            if let Some(doubt) = doubt.filter(|doubt| *doubt != Doubt::NoItems) {
                 load.report.caution(&doubt.warning(tenant));
             }
         }

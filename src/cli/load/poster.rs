@@ -38,7 +38,7 @@ impl<'a> Poster<'a> {
     /// Waits until a batch has failed.
     pub(super) async fn failed(&self) {
         // The sender outlives the wait.
-        let _ = self.has_failed.subscribe().wait_for(|it| *it).await;
+        let _ = self.has_failed.subscribe().wait_for(|failed| *failed).await;
     }
 
     /// Posts a batch, in parts if necessary.

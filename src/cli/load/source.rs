@@ -86,7 +86,9 @@ pub(super) fn read_files(
 }
 
 fn files_of<'a>(arguments: &'a [Argument<'_>]) -> impl Iterator<Item = &'a Named> {
-    arguments.iter().flat_map(|it| it.files.iter().flatten())
+    arguments
+        .iter()
+        .flat_map(|argument| argument.files.iter().flatten())
 }
 
 /// Fails if a survey, with the times of these files, finds that the load needs another format.

@@ -44,7 +44,7 @@ impl TimeRange {
     }
 
     pub(super) fn extend(&mut self, other: Self) {
-        other.0.into_iter().flatten().for_each(|it| self.add(it));
+        other.0.into_iter().flatten().for_each(|ms| self.add(ms));
     }
 }
 

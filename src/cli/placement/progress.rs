@@ -44,7 +44,12 @@ pub(super) struct Listed<'l>(BTreeMap<&'l str, &'l CounterStatus>);
 
 impl<'l> Listed<'l> {
     pub(super) fn new(listed: &'l [CounterStatus]) -> Self {
-        Self(listed.iter().map(|it| (it.name.as_str(), it)).collect())
+        Self(
+            listed
+                .iter()
+                .map(|status| (status.name.as_str(), status))
+                .collect(),
+        )
     }
 
     fn get(&self, replica: &PlannedReplica) -> Option<&CounterStatus> {
@@ -52,17 +57,18 @@ impl<'l> Listed<'l> {
     }
 
     fn is(&self, replica: &PlannedReplica, state: &str) -> bool {
-        self.get(replica).is_some_and(|it| it.state == state)
+        self.get(replica)
+            .is_some_and(|status| status.state == state)
     }
 
     fn answers(&self, replica: &PlannedReplica) -> bool {
-        self.get(replica).is_some_and(|it| !is_silent(it))
+        self.get(replica).is_some_and(|status| !is_silent(status))
     }
 
     /// Why the coordinator's cluster is not that of `plan`, if it is not.
     pub(super) fn mismatch(&self, plan: &Plan) -> Option<String> {
         let planned = plan.replicas.iter().chain(&plan.former);
-        let planned: BTreeSet<&str> = planned.map(|it| it.name.as_str()).collect();
+        let planned: BTreeSet<&str> = planned.map(|replica| replica.name.as_str()).collect();
         let other = self.0.keys().find(|name| !planned.contains(*name))?;
         Some(format!(
             "the coordinator knows the replica {other}, which does not follow from these settings: \
@@ -73,15 +79,21 @@ impl<'l> Listed<'l> {
     /// The progress of the last change of `plan`. The caller deletes the queues of `gone`.
     pub(super) fn progress(&self, plan: &Plan, gone: Option<&CounterName>) -> Progress {
         let new = plan.added().count() as u64;
-        let copied = plan.added().filter(|it| self.is(it, "complete")).count() as u64;
+        let copied = plan
+            .added()
+            .filter(|replica| self.is(replica, "complete"))
+            .count() as u64;
         let moving = |replica| Some(self.get(replica)?.moving.is_some());
         let former: Vec<_> = plan
             .former
             .iter()
-            .filter(|it| moving(it).is_some())
+            .filter(|replica| moving(replica).is_some())
             .collect();
-        let is_behind = plan.replicas.iter().any(|it| moving(it) == Some(true))
-            || former.iter().any(|it| moving(it) == Some(false));
+        let is_behind = plan
+            .replicas
+            .iter()
+            .any(|replica| moving(replica) == Some(true))
+            || former.iter().any(|replica| moving(replica) == Some(false));
         let (stage, done, text) = if let Some(why) = self.not_complete(plan, None) {
             let text = format!("{copied} of {new} new replicas are complete; {why}");
             (Stage::Copying, copied, text)
@@ -103,38 +115,48 @@ impl<'l> Listed<'l> {
 
     /// What the replicas that are not complete wait for, except those of the counter `gone`.
     fn not_complete(&self, plan: &Plan, gone: Option<&CounterName>) -> Option<String> {
-        let needed = plan.replicas.iter().filter(|it| Some(&it.counter) != gone);
-        let lacking = needed.filter(|it| !self.is(it, "complete"));
-        let (copying, silent): (Vec<_>, Vec<_>) = lacking.partition(|it| self.answers(it));
+        let needed = plan
+            .replicas
+            .iter()
+            .filter(|replica| Some(&replica.counter) != gone);
+        let lacking = needed.filter(|replica| !self.is(replica, "complete"));
+        let (copying, silent): (Vec<_>, Vec<_>) =
+            lacking.partition(|replica| self.answers(replica));
         if !silent.is_empty() {
-            let counters = names(silent.iter().map(|it| it.counter.as_str()));
+            let counters = names(silent.iter().map(|replica| replica.counter.as_str()));
             return Some(format!(
                 "{counters} must run, with the same settings and counters"
             ));
         }
-        let replicas = names(copying.iter().map(|it| it.name.as_str()));
+        let replicas = names(copying.iter().map(|replica| replica.name.as_str()));
         (!copying.is_empty()).then(|| format!("{replicas} must catch up (see headcount status)"))
     }
 
     fn retiring(&self, former: &[&PlannedReplica], gone: Option<&CounterName>) -> String {
-        let those = |is_it: &dyn Fn(&PlannedReplica) -> bool| {
-            let found = former.iter().filter(|it| is_it(it));
-            Some(names(found.map(|it| it.name.as_str()))).filter(|names| !names.is_empty())
+        let names_where = |predicate: &dyn Fn(&PlannedReplica) -> bool| {
+            let found = former.iter().filter(|replica| predicate(replica));
+            Some(names(found.map(|replica| replica.name.as_str())))
+                .filter(|names| !names.is_empty())
         };
         let is_ending = |replica: &PlannedReplica| {
-            let silent_ms = self.get(replica).and_then(|it| it.last_seen_ms_ago);
+            let silent_ms = self.get(replica).and_then(|status| status.last_seen_ms_ago);
             Some(&replica.counter) == gone || silent_ms.is_some_and(|ms| ms < ENDING_MAX_MS)
         };
-        if let Some(replicas) = those(&|it| !self.answers(it) && !is_ending(it)) {
+        if let Some(replicas) =
+            names_where(&|replica| !self.answers(replica) && !is_ending(replica))
+        {
             return format!(
                 "{replicas} stopped, and the queues are not deleted yet; if that lasts, start the \
                  counter, or see \"Add or remove a counter\" in docs/partitions.md"
             );
         }
-        if let Some(replicas) = those(&|it| self.get(it).is_some_and(|it| it.problem.is_some())) {
+        if let Some(replicas) = names_where(&|replica| {
+            self.get(replica)
+                .is_some_and(|status| status.problem.is_some())
+        }) {
             return format!("{replicas} must read the queue first (see headcount status)");
         }
-        match those(&|it| self.answers(it)) {
+        match names_where(&|replica| self.answers(replica)) {
             Some(replicas) => {
                 format!("{replicas} will end a minute after all nodes have the change")
             }
@@ -154,7 +176,7 @@ impl<'l> Listed<'l> {
         }
         // A change may wait for the counter that is gone.
         if let Some(last) = plan.last_change.as_ref().filter(|_| !is_gone)
-            && self.0.values().any(|it| it.moving.is_some())
+            && self.0.values().any(|status| status.moving.is_some())
         {
             return Some(format!(
                 "the change {last} is not finished ({}): wait for it, or revert it",
@@ -168,8 +190,8 @@ impl<'l> Listed<'l> {
         let mut own = plan
             .replicas
             .iter()
-            .filter(|it| Some(&it.counter) == leaves);
-        match (leaves, own.any(|it| self.answers(it)), is_gone) {
+            .filter(|replica| Some(&replica.counter) == leaves);
+        match (leaves, own.any(|replica| self.answers(replica)), is_gone) {
             (Some(name), true, true) => Some(format!("{name} runs: leave out --gone, or stop it")),
             (Some(name), false, false) => Some(format!(
                 "{name} does not answer: start it, or add --gone if it will not come back"
@@ -187,8 +209,12 @@ pub(super) fn with_earlier_answers(
     mut now: Vec<CounterStatus>,
     earlier: Vec<CounterStatus>,
 ) -> Vec<CounterStatus> {
-    let mut states = BTreeMap::from_iter(earlier.into_iter().map(|it| (it.name, it.state)));
-    for replica in now.iter_mut().filter(|it| is_silent(it)) {
+    let mut states = BTreeMap::from_iter(
+        earlier
+            .into_iter()
+            .map(|status| (status.name, status.state)),
+    );
+    for replica in now.iter_mut().filter(|status| is_silent(status)) {
         if let Some(state) = states.remove(&replica.name) {
             replica.state = state;
         }
@@ -249,7 +275,7 @@ mod tests {
         let earlier = listed("a complete, b unreachable, c unreachable, d complete");
         let now = listed("a unreachable, b complete, c unreachable, d incomplete");
         let both = with_earlier_answers(now, earlier);
-        let states = Vec::from_iter(both.iter().map(|it| it.state.as_str()));
+        let states = Vec::from_iter(both.iter().map(|status| status.state.as_str()));
         assert_eq!(
             states,
             ["complete", "complete", "unreachable", "incomplete"]

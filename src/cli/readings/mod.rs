@@ -130,7 +130,7 @@ impl<'a> List<'a> {
             let page = read_page(&reader.client, &mut request, reader.retry, &reader.tell).await?;
             self.exact &= page.exact;
             self.missing.extend(page.missing_partitions);
-            let tenants = page.tenants.into_iter().map(|it| it.tenant);
+            let tenants = page.tenants.into_iter().map(|row| row.tenant);
             let is_written = self.print_tenants(tenants.collect()).await?;
             request.cursor = page.next_cursor;
             if !is_written || request.cursor.is_none() {
@@ -155,11 +155,15 @@ impl<'a> List<'a> {
         self.exact &= page.exact;
         self.missing.extend(&page.missing_partitions);
         self.is_erased |= page.erased;
-        let without_id = page.json().filter(|it| it.starts_with("{\"id\":null"));
+        let without_id = page
+            .json()
+            .filter(|entry| entry.starts_with("{\"id\":null"));
         self.without_id += without_id.count() as u64;
         // They are about the period, and so the same in all pages.
         if !std::mem::replace(&mut self.is_warned, true) {
-            page.warnings.iter().for_each(|it| (self.reader.tell)(it));
+            page.warnings
+                .iter()
+                .for_each(|warning| (self.reader.tell)(warning));
         }
         if page.next_cursor.is_none() && self.args.tenant.is_none() {
             self.tenants += 1;
@@ -196,7 +200,7 @@ impl<'a> List<'a> {
             unknown_name(&request, &meters)
         };
         asked.iter().find_map(of_meter).or_else(|| {
-            let known = BTreeSet::from_iter(meters.iter().flat_map(|it| &it.dimensions));
+            let known = BTreeSet::from_iter(meters.iter().flat_map(|meter| &meter.dimensions));
             let (name, _) = (filters.iter()).find(|(name, _)| is_empty && !known.contains(name))?;
             let known = names(known.into_iter());
             Some(format!(

@@ -136,11 +136,11 @@ pub async fn erase(args: &EraseArgs) -> Result<bool, EraseError> {
         })
     });
     let previews: Vec<_> = previews.buffered(REQUESTS_MAX).try_collect().await?;
-    let can_reopen = previews.iter().all(|it| it.can_reopen);
+    let can_reopen = previews.iter().all(|preview| preview.can_reopen);
     if args.reopen && !can_reopen {
         return Err(EraseError::InCluster);
     }
-    let readings = stream::iter(&chosen).map(|it| has_only_readings(client, it, args));
+    let readings = stream::iter(&chosen).map(|tenant| has_only_readings(client, tenant, args));
     let readings: Vec<bool> = readings.buffered(REQUESTS_MAX).collect().await;
     let what =
         overview(&chosen, &previews, &readings) + &consequences(args, names.len(), can_reopen);
@@ -161,7 +161,7 @@ pub async fn erase(args: &EraseArgs) -> Result<bool, EraseError> {
 }
 
 async fn named(client: &PublicClient, args: &EraseArgs) -> Result<Vec<Chosen>, ClientError> {
-    let names = BTreeSet::from_iter(args.tenants.iter().map(|it| it.as_str().to_owned()));
+    let names = BTreeSet::from_iter(args.tenants.iter().map(|tenant| tenant.as_str().to_owned()));
     let request = CountsRequest {
         tenants: names.iter().cloned().collect(),
         ..CountsRequest::default()
@@ -178,7 +178,10 @@ async fn named(client: &PublicClient, args: &EraseArgs) -> Result<Vec<Chosen>, C
         }
         Err(error) => return Err(error),
     };
-    Ok(names.into_iter().map(|it| (it, counts.next())).collect())
+    Ok(names
+        .into_iter()
+        .map(|name| (name, counts.next()))
+        .collect())
 }
 
 async fn listed(
@@ -203,7 +206,11 @@ async fn listed(
         if !page.exact {
             return Err(EraseError::NotExact);
         }
-        if page.tenants.iter().any(|it| !it.tenant.starts_with(prefix)) {
+        if page
+            .tenants
+            .iter()
+            .any(|row| !row.tenant.starts_with(prefix))
+        {
             let why = "it lists other tenants; check that no proxy ignores the query";
             return Err(ClientError::Unexpected(why.to_owned()).into());
         }
@@ -220,8 +227,12 @@ async fn listed(
 
 async fn has_only_readings(client: &PublicClient, (name, row): &Chosen, args: &EraseArgs) -> bool {
     // The list has a tenant without items for no other reason.
-    row.as_ref().is_some_and(|it| it.count == 0)
-        && (args.prefix.is_some() || client.meters(name).await.is_ok_and(|it| !it.is_empty()))
+    row.as_ref().is_some_and(|row| row.count == 0)
+        && (args.prefix.is_some()
+            || client
+                .meters(name)
+                .await
+                .is_ok_and(|meters| !meters.is_empty()))
 }
 
 fn overview(chosen: &[Chosen], previews: &[ErasurePreview], only_readings: &[bool]) -> String {
@@ -293,7 +304,8 @@ async fn in_groups<T>(
     request: impl AsyncFn(&str) -> Result<T, EraseError>,
 ) -> Result<(), EraseError> {
     for names in names.chunks(at_once) {
-        let (outcomes, mut failure) = (join_all(names.iter().map(|it| request(it))).await, None);
+        let (outcomes, mut failure) =
+            (join_all(names.iter().map(|name| request(name))).await, None);
         for (name, outcome) in names.iter().zip(outcomes) {
             match outcome {
                 Ok(_) => tell(name, done),

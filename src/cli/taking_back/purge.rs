@@ -110,7 +110,10 @@ async fn follow_rounds(
     let mut lacked = usize::MAX;
     loop {
         let counters = follow(client, args, progress).await?;
-        let lacking = counters.iter().filter(|it| lacks_space(it)).count();
+        let lacking = counters
+            .iter()
+            .filter(|counter| lacks_space(counter))
+            .count();
         if lacking == 0 || lacking >= lacked {
             return Ok(counters);
         }
@@ -147,8 +150,8 @@ async fn follow(
     let begun = retried(args.retry, print_error, begin).await?;
     let (mut counters, mut pause, mut noticed_at) = (begun.counters, POLL_MIN, None::<Instant>);
     while counters.iter().any(is_purging) {
-        let purging = counters.iter().filter(|it| is_purging(it));
-        let text = match purging.fold(0, |sum, it| it.keys_left.saturating_add(sum)) {
+        let purging = counters.iter().filter(|counter| is_purging(counter));
+        let text = match purging.fold(0, |sum, counter| counter.keys_left.saturating_add(sum)) {
             0 => "purging".to_owned(),
             keys => format!("purging: {} keys left to read", HumanCount(keys)),
         };
@@ -171,9 +174,11 @@ fn is_purging(counter: &CounterPurge) -> bool {
 }
 
 fn update(counters: &mut [CounterPurge], now: &[CounterPurge]) {
-    for counter in counters.iter_mut().filter(|it| is_purging(it)) {
+    for counter in counters.iter_mut().filter(|counter| is_purging(counter)) {
         let mut all = now.iter();
-        match all.find(|it| it.name == counter.name && it.partition == counter.partition) {
+        match all
+            .find(|latest| latest.name == counter.name && latest.partition == counter.partition)
+        {
             Some(state) => counter.clone_from(state),
             None => counter.problem = Some("the coordinator no longer lists it".to_owned()),
         }

@@ -186,8 +186,9 @@ fn named_ids(args: &VoidArgs) -> Result<Option<(&str, &[String])>, VoidError> {
             _ => Ok(None),
         };
     };
-    let may_mean_files =
-        load.tenant.is_some() || load.describes_files() || words.iter().any(|it| is_like_file(it));
+    let may_mean_files = load.tenant.is_some()
+        || load.describes_files()
+        || words.iter().any(|word| is_like_file(word));
     match words {
         [tenant, ids @ ..] if !ids.is_empty() && !may_mean_files && !tenant.contains('/') => {
             Ok(Some((tenant, ids)))
@@ -198,7 +199,10 @@ fn named_ids(args: &VoidArgs) -> Result<Option<(&str, &[String])>, VoidError> {
 
 /// A folder is not: one that happens to have a tenant's name must not change what is voided.
 fn is_like_file(word: &str) -> bool {
-    is_named_like_file(word) || Path::new(word).metadata().is_ok_and(|it| !it.is_dir())
+    is_named_like_file(word)
+        || Path::new(word)
+            .metadata()
+            .is_ok_and(|metadata| !metadata.is_dir())
 }
 
 fn is_named_like_file(word: &str) -> bool {
@@ -206,7 +210,7 @@ fn is_named_like_file(word: &str) -> bool {
     word == "-"
         // A shell passes on a pattern that matches nothing.
         || word.contains('*')
-        || EXTENSIONS.iter().any(|it| extension.eq_ignore_ascii_case(it))
+        || EXTENSIONS.iter().any(|known| extension.eq_ignore_ascii_case(known))
 }
 
 async fn void_ids(

@@ -107,7 +107,7 @@ impl FromArgMatches for ZoneGiven {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let source = matches.value_source("tz");
         Ok(Self(
-            source.is_some_and(|it| it != ValueSource::DefaultValue),
+            source.is_some_and(|source| source != ValueSource::DefaultValue),
         ))
     }
 
@@ -166,7 +166,7 @@ impl PeriodArgs {
 }
 
 pub(super) fn steps(text: &str) -> Result<u32, String> {
-    let is_allowed = |it: &u32| (1..=BUCKETS_MAX).contains(&(*it as usize));
+    let is_allowed = |count: &u32| (1..=BUCKETS_MAX).contains(&(*count as usize));
     let steps = text.parse().ok().filter(is_allowed);
     steps.ok_or_else(|| format!("it must be a number of steps from 1 to {BUCKETS_MAX}"))
 }
@@ -267,7 +267,7 @@ impl UsageArgs {
             Some(tenant) => MeterTenants::One(tenant.as_str().to_owned()),
             None => MeterTenants::All {
                 prefix: self.list.prefix.clone().unwrap_or_default(),
-                at_least: self.at_least.map(|it| it.to_string()),
+                at_least: self.at_least.map(|minimum| minimum.to_string()),
             },
         };
         let request = MeterRequest {
@@ -327,7 +327,7 @@ mod tests {
             from, to, step, tz, ..
         } = line.args;
         let texts: [Option<String>; 3] = [from, to, step];
-        assert_eq!(texts, ["a", "b", "day"].map(|it| Some(it.to_owned())));
+        assert_eq!(texts, ["a", "b", "day"].map(|text| Some(text.to_owned())));
         assert_eq!(TimeZone::iana_name(&tz), Some("UTC"));
     }
 
@@ -348,8 +348,8 @@ mod tests {
         let period = PeriodArgs::augment_args(Command::new("cohorts"));
         for flag in period.get_arguments() {
             let mut flags = usage.get_arguments();
-            let same = flags.find(|it| it.get_id() == flag.get_id()).unwrap();
-            let [long, short] = [same, flag].map(|it| it.get_help().map(ToString::to_string));
+            let same = flags.find(|arg| arg.get_id() == flag.get_id()).unwrap();
+            let [long, short] = [same, flag].map(|arg| arg.get_help().map(ToString::to_string));
             assert!(long.unwrap().starts_with(&short.unwrap()), "{flag}");
         }
     }

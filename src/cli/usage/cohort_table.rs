@@ -35,7 +35,7 @@ pub(super) struct Triangle<'a> {
 impl<'a> Triangle<'a> {
     pub(super) fn new(args: &'a CohortsArgs, answer: &'a TenantCohorts, now: Timestamp) -> Self {
         let cohorts = &answer.cohorts;
-        let is_over = |it: &&Cohort| it.to.parse().is_ok_and(|end: Timestamp| end <= now);
+        let is_over = |cohort: &&Cohort| cohort.to.parse().is_ok_and(|end: Timestamp| end <= now);
         let over = cohorts.iter().take_while(is_over).count();
         let is_cut = is_last_cut(&args.period, cohorts, now).unwrap_or(false);
         Self {
@@ -53,14 +53,14 @@ impl<'a> Triangle<'a> {
             cohorts,
             ..
         } = self.answer;
-        let from = cohorts.first().map_or("", |it| &it.from);
-        let to = cohorts.last().map_or("", |it| &it.to);
+        let from = cohorts.first().map_or("", |cohort| &cohort.from);
+        let to = cohorts.last().map_or("", |cohort| &cohort.to);
         let step = self.args.period.step.as_deref();
         let mark = if self.answer.exact { "" } else { ", not exact" };
         let heading = format!("{tenant}: retention{}{mark}", span([from, to], step, tz));
         let rows = self.rows(terminal);
         let mut text = format!("{}\n{}", visible(&heading, terminal), aligned(&rows));
-        if rows.iter().flat_map(|it| &it.1).any(|cell| cell.1) {
+        if rows.iter().flat_map(|row| &row.1).any(|cell| cell.1) {
             let _ = writeln!(text, "{PARTIAL}");
         }
         if let (Some(step), hidden @ 1..) = (step, cohorts.len() - self.columns) {
@@ -77,7 +77,7 @@ impl<'a> Triangle<'a> {
             _ => (format!("+{later}"), false),
         };
         let mut rows: Vec<Row> = vec![("cohort".into(), (0..self.columns).map(title).collect())];
-        let are_dates = cohorts.iter().all(|it| date(&it.from).is_some());
+        let are_dates = cohorts.iter().all(|cohort| date(&cohort.from).is_some());
         for (at, cohort) in cohorts.iter().enumerate() {
             let label = date(&cohort.from).filter(|_| are_dates);
             let label = visible(label.unwrap_or(&cohort.from), terminal).into_owned();
@@ -103,8 +103,8 @@ impl<'a> Triangle<'a> {
         let cohorts = self.answer.cohorts.iter();
         let cohorts = cohorts.take(self.whole.saturating_sub(later));
         let sum = |at: usize| {
-            let counts = cohorts.clone().filter_map(|it| it.active.get(at));
-            counts.fold(0, |sum: u64, it| sum.saturating_add(*it))
+            let counts = cohorts.clone().filter_map(|cohort| cohort.active.get(at));
+            counts.fold(0, |sum: u64, count| sum.saturating_add(*count))
         };
         match (later, sum(0)) {
             (0, _) | (_, 0) => String::new(),
@@ -176,7 +176,7 @@ mod tests {
 
     #[test]
     fn only_nobody_is_0_and_only_everybody_100() {
-        let of_1000 = [0, 1, 5, 334, 994, 999, 1000].map(|it| percentage(it, 1000));
+        let of_1000 = [0, 1, 5, 334, 994, 999, 1000].map(|count| percentage(count, 1000));
         assert_eq!(of_1000, ["0%", "<1%", "1%", "33%", "99%", ">99%", "100%"]);
         assert_eq!(percentage(u64::MAX / 2, u64::MAX), "50%");
     }

@@ -99,7 +99,7 @@ pub async fn cohorts(args: &CohortsArgs) -> Result<bool, UsageError> {
     let tell = |text: &str| warn(text, args.json);
     let read = async || client.cohorts(args.tenant.as_str(), &request).await;
     let answer = retried(args.retry, tell, read).await?;
-    answer.warnings.iter().for_each(|it| tell(it));
+    answer.warnings.iter().for_each(|warning| tell(warning));
     let terminal = std::io::stdout().is_terminal();
     let is_table = args.format == CohortsFormat::Table && !args.json;
     let text = if is_table {
@@ -114,10 +114,10 @@ pub async fn cohorts(args: &CohortsArgs) -> Result<bool, UsageError> {
     if !print(&text) {
         return Ok(false);
     }
-    let mut counts = answer.cohorts.iter().flat_map(|it| &it.active);
+    let mut counts = answer.cohorts.iter().flat_map(|cohort| &cohort.active);
     if answer.erased {
         tell(ERASED);
-    } else if is_table && answer.exact && counts.all(|it| *it == 0) {
+    } else if is_table && answer.exact && counts.all(|count| *count == 0) {
         tell(NO_IDS);
     } else if is_table && args.period.step.is_none() {
         tell(NO_STEP);

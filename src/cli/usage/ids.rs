@@ -76,13 +76,15 @@ impl Report for IdReport<'_> {
 
     fn take(&mut self, page: UsagePage, output: &mut Output) -> PageText {
         let first = page.tenants.first();
-        let warnings = first.filter(|_| output.listed == 0).map(|it| &it.warnings);
+        let warnings = first
+            .filter(|_| output.listed == 0)
+            .map(|usage| &usage.warnings);
         // A window may have ids although the period has none.
         let mut buckets = page.tenants.iter().flat_map(|tenant| &tenant.buckets);
         self.has_events |= buckets.any(|bucket| bucket.count > 0);
         self.is_erased |= page.tenants.iter().any(|tenant| tenant.erased);
         // The default end moves with the clock of the service.
-        if let Some(last) = first.and_then(|it| it.buckets.last()) {
+        if let Some(last) = first.and_then(|usage| usage.buckets.last()) {
             self.request.to.get_or_insert_with(|| last.to.clone());
         }
         PageText {

@@ -42,7 +42,10 @@ pub(super) fn page(args: &UsageArgs, page: &UsagePage, output: &mut Output) -> S
 fn csv(args: &UsageArgs, usage: &TenantUsage, output: &Output) -> String {
     let field = |text: &str| output.csv_field(text);
     let (tenant, measure, exact) = (field(&usage.tenant), field(&usage.measure), usage.exact);
-    let window = args.window.map(|it| format!(",{it}")).unwrap_or_default();
+    let window = args
+        .window
+        .map(|steps| format!(",{steps}"))
+        .unwrap_or_default();
     let mut text = String::new();
     for bucket in &usage.buckets {
         let (from, to, count) = (field(&bucket.from), field(&bucket.to), bucket.count);

@@ -41,10 +41,11 @@ impl Seen {
         self.is_warned |= !page.warnings.is_empty();
         for usage in &page.tenants {
             self.is_erased |= usage.erased;
-            self.has_amounts |= usage.total.as_deref().is_some_and(|it| it != "0");
-            let dimensions = usage.groups.iter().flat_map(|it| &it.dimensions);
+            self.has_amounts |= usage.total.as_deref().is_some_and(|total| total != "0");
+            let dimensions = usage.groups.iter().flat_map(|group| &group.dimensions);
             let present = dimensions.filter(|(_, text)| text.is_some());
-            self.dimensions.extend(present.map(|it| it.0.clone()));
+            self.dimensions
+                .extend(present.map(|(name, _)| name.clone()));
             self.last_tenant = Some(usage.tenant.clone());
         }
     }
@@ -125,7 +126,7 @@ impl Report for MeterReport<'_> {
     /// A mistyped name reads 0, like a meter without readings.
     async fn hint(&self, client: &PublicClient, exact: bool) -> Option<String> {
         let (args, request, seen) = (self.args, &self.request, &self.seen);
-        let has_groups = request.by.iter().all(|it| seen.dimensions.contains(it));
+        let has_groups = request.by.iter().all(|name| seen.dimensions.contains(name));
         if seen.is_erased {
             return Some(ERASED_READINGS.to_owned());
         } else if !exact || seen.is_warned || seen.has_amounts && has_groups {
@@ -141,8 +142,8 @@ impl Report for MeterReport<'_> {
 
 /// The API takes `at_least` only for all tenants.
 fn is_below(page: &MeterPage, at_least: Option<Decimal>) -> bool {
-    let totals = page.tenants.iter().map(|it| it.total.as_deref());
-    let mut totals = totals.map(|it| it.and_then(|total| Decimal::sum(total).ok()));
+    let totals = page.tenants.iter().map(|usage| usage.total.as_deref());
+    let mut totals = totals.map(|total_text| total_text.and_then(|total| Decimal::sum(total).ok()));
     totals.any(|total| total < at_least)
 }
 
@@ -151,12 +152,13 @@ pub(in crate::cli) fn unknown_name(
     meters: &[MeterNames],
 ) -> Option<String> {
     let meter = &request.meter;
-    let Some(MeterNames { dimensions, .. }) = meters.iter().find(|it| it.meter == *meter) else {
-        let known = names(meters.iter().map(|it| &it.meter));
+    let Some(MeterNames { dimensions, .. }) = meters.iter().find(|known| known.meter == *meter)
+    else {
+        let known = names(meters.iter().map(|known| &known.meter));
         return Some(format!("the tenant has no meter {meter:?}; it has {known}"));
     };
     let mut asked = (request.by.iter()).chain(request.filters.iter().map(|(name, _)| name));
-    let unknown = asked.find(|it| !dimensions.contains(it))?;
+    let unknown = asked.find(|name| !dimensions.contains(name))?;
     let known = names(dimensions.iter());
     Some(format!(
         "the meter has no dimension {unknown:?}; it has {known}"
@@ -165,7 +167,7 @@ pub(in crate::cli) fn unknown_name(
 
 pub(in crate::cli) fn names<'n>(all: impl ExactSizeIterator<Item = &'n String>) -> String {
     let count = all.len();
-    let shown = Vec::from_iter(all.take(HINT_NAMES_MAX).map(|it| format!("{it:?}"))).join(", ");
+    let shown = Vec::from_iter(all.take(HINT_NAMES_MAX).map(|name| format!("{name:?}"))).join(", ");
     match count {
         0 => "none".to_owned(),
         1..=HINT_NAMES_MAX => shown,

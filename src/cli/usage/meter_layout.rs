@@ -116,17 +116,23 @@ impl<'a> MeterLayout<'a> {
         let text = match output.format {
             UsageFormat::Table => self.table(page, output).of_groups(groups, is_whole),
             UsageFormat::Csv => {
-                let rows = |it: &MeterGroup| {
-                    self.csv(&open.tenant, Some(it), &it.buckets, page.exact, output)
+                let rows = |group: &MeterGroup| {
+                    self.csv(
+                        &open.tenant,
+                        Some(group),
+                        &group.buckets,
+                        page.exact,
+                        output,
+                    )
                 };
                 groups.iter().map(rows).collect()
             }
             UsageFormat::Json | UsageFormat::Ndjson => {
-                let json = |it| {
+                let json = |group| {
                     if mem::replace(&mut open.has_groups, true) {
-                        format!(",{}", output.json(it))
+                        format!(",{}", output.json(group))
                     } else {
-                        output.json(it)
+                        output.json(group)
                     }
                 };
                 groups.iter().map(json).collect()
@@ -216,7 +222,7 @@ impl<'a> MeterLayout<'a> {
         let names = [tenant, self.meter, &self.args.measure]
             .into_iter()
             .chain(dimensions);
-        let names = Vec::from_iter(names.map(|it| output.csv_field(it))).join(",");
+        let names = Vec::from_iter(names.map(|name| output.csv_field(name))).join(",");
         let of = self.args.of.as_deref();
         let of = of.map_or_else(String::new, |name| format!(",{}", output.csv_field(name)));
         let mut text = String::new();
@@ -224,7 +230,7 @@ impl<'a> MeterLayout<'a> {
             let (from, to) = (output.csv_field(&bucket.from), output.csv_field(&bucket.to));
             let value = bucket.value.as_deref().unwrap_or_default();
             let value =
-                Decimal::sum(value).map_or_else(|_| output.csv_field(value), |it| it.to_string());
+                Decimal::sum(value).map_or_else(|_| output.csv_field(value), |sum| sum.to_string());
             let _ = writeln!(text, "{names},{from},{to},{value},{exact}{of}");
         }
         text

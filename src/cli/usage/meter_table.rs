@@ -29,7 +29,7 @@ impl MeterTable<'_> {
     pub(super) fn of_totals(&self, is_first: bool) -> String {
         let has_bars = is_first && self.page.next_cursor.is_none();
         let tenants = self.page.tenants.iter();
-        let rows = tenants.map(|it| (it.tenant.clone(), it.total.as_deref(), has_bars));
+        let rows = tenants.map(|usage| (usage.tenant.clone(), usage.total.as_deref(), has_bars));
         let heading = self.page.tenants.first().filter(|_| is_first);
         let heading = heading.map(|usage| self.heading(&self.period(usage)));
         heading.unwrap_or_default() + &self.lines(rows.collect())
@@ -46,7 +46,7 @@ impl MeterTable<'_> {
         if self.args.step.is_none() {
             let rows = groups
                 .iter()
-                .map(|it| (self.label(it), it.total.as_deref(), is_whole));
+                .map(|group| (self.label(group), group.total.as_deref(), is_whole));
             return self.lines(rows.collect());
         }
         let table = |group: &MeterGroup| {
@@ -62,8 +62,8 @@ impl MeterTable<'_> {
 
     /// What is measured, and when.
     fn period(&self, usage: &MeterUsage) -> String {
-        let from = usage.buckets.first().map_or("", |it| &it.from);
-        let to = usage.buckets.last().map_or("", |it| &it.to);
+        let from = usage.buckets.first().map_or("", |bucket| &bucket.from);
+        let to = usage.buckets.last().map_or("", |bucket| &bucket.to);
         let span = span([from, to], self.args.step.as_deref(), &self.page.tz);
         match &self.args.of {
             Some(of) => format!("distinct values of {of} in {}{span}", self.meter),
@@ -81,10 +81,12 @@ impl MeterTable<'_> {
 
     fn buckets(&self, buckets: &[MeterBucket], total: Option<&str>) -> String {
         let buckets = buckets.iter().filter(|_| self.args.step.is_some());
-        let are_dates = buckets.clone().all(|it| date(&it.from).is_some());
-        let rows = buckets.map(|it| {
-            let label = date(&it.from).filter(|_| are_dates).unwrap_or(&it.from);
-            (label.to_owned(), it.value.as_deref(), true)
+        let are_dates = buckets.clone().all(|bucket| date(&bucket.from).is_some());
+        let rows = buckets.map(|bucket| {
+            let label = date(&bucket.from)
+                .filter(|_| are_dates)
+                .unwrap_or(&bucket.from);
+            (label.to_owned(), bucket.value.as_deref(), true)
         });
         // Buckets and groups add up only to a sum or a count.
         let label = match self.args.measure.as_str() {
@@ -109,7 +111,9 @@ impl MeterTable<'_> {
         }
         // A float is good enough for the length of a bar.
         let size = |(_, amount, has_bar): &Row<'_>| {
-            let size = amount.filter(|_| *has_bar).and_then(|it| it.parse().ok());
+            let size = amount
+                .filter(|_| *has_bar)
+                .and_then(|text| text.parse().ok());
             f64::max(size.unwrap_or(0.0), 0.0)
         };
         let largest = rows.iter().map(size).fold(f64::MIN_POSITIVE, f64::max);
@@ -138,7 +142,9 @@ fn parts(amount: Option<&str>) -> (&str, &str) {
 pub(in crate::cli) fn with_commas(whole: &str) -> String {
     let mut text = String::new();
     for (at, char) in whole.char_indices() {
-        if text.ends_with(|it: char| it.is_ascii_digit()) && (whole.len() - at).is_multiple_of(3) {
+        if text.ends_with(|last: char| last.is_ascii_digit())
+            && (whole.len() - at).is_multiple_of(3)
+        {
             text.push(',');
         }
         text.push(char);

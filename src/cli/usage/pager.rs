@@ -65,13 +65,13 @@ pub(super) async fn print_pages<R: Report>(
     loop {
         let read = async |limit| report.read(&client, cursor.as_deref(), limit).await;
         let page = read_shrinking(args, &mut limit, tell, read).await;
-        let page = page.map_err(|it| match output.listed {
-            0 => UsageError::Client(it),
-            listed => UsageError::Incomplete(listed, it),
+        let page = page.map_err(|error| match output.listed {
+            0 => UsageError::Client(error),
+            listed => UsageError::Incomplete(listed, error),
         })?;
         limit = R::LIMIT_MAX.min(2 * limit);
         let page = report.take(page, &mut output);
-        page.warnings.iter().for_each(|it| tell(it));
+        page.warnings.iter().for_each(|warning| tell(warning));
         if !print(&page.text) {
             return Ok(false);
         }

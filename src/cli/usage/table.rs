@@ -28,13 +28,15 @@ pub(super) fn of_tenant(
     terminal: bool,
 ) -> String {
     let buckets = usage.buckets.iter().filter(|_| step.is_some());
-    let are_dates = buckets.clone().all(|it| date(&it.from).is_some());
+    let are_dates = buckets.clone().all(|bucket| date(&bucket.from).is_some());
     let mut rows: Vec<Row> = Vec::new();
     for bucket in buckets {
         let label = date(&bucket.from).filter(|_| are_dates);
         rows.push((label.unwrap_or(&bucket.from).to_owned(), bucket.count, true));
     }
-    let sum = rows.iter().fold(0, |sum: u64, it| sum.saturating_add(it.1));
+    let sum = rows
+        .iter()
+        .fold(0, |sum: u64, row| sum.saturating_add(row.1));
     let label = match sum > usage.total {
         _ if window.is_some() => "the period",
         true => "each once",
@@ -58,14 +60,15 @@ pub(super) fn of_totals(page: &UsagePage, is_first: bool, terminal: bool) -> Str
     let row = |usage: &TenantUsage| (usage.tenant.clone(), usage.total, has_bars);
     let rows: Vec<Row> = page.tenants.iter().map(row).collect();
     let heading = page.tenants.first().filter(|_| is_first);
-    let heading = heading.map(|it| visible(&period(it, None, ""), terminal).into_owned() + "\n");
+    let heading =
+        heading.map(|usage| visible(&period(usage, None, ""), terminal).into_owned() + "\n");
     heading.unwrap_or_default() + &lines(&rows, page.exact, terminal)
 }
 
 /// What is counted, and when.
 fn period(usage: &TenantUsage, step: Option<&str>, rolling: &str) -> String {
-    let from = usage.buckets.first().map_or("", |it| &it.from);
-    let to = usage.buckets.last().map_or("", |it| &it.to);
+    let from = usage.buckets.first().map_or("", |bucket| &bucket.from);
+    let to = usage.buckets.last().map_or("", |bucket| &bucket.to);
     let span = span([from, to], step, &usage.tz);
     format!("{} ids{rolling}{span}", usage.measure)
 }
@@ -79,7 +82,7 @@ pub(super) fn in_steps(count: usize, step: &str) -> String {
 
 /// The end of a heading: the step, the period and the zone.
 pub(super) fn span(ends: [&str; 2], step: Option<&str>, tz: &str) -> String {
-    let [from, to] = ends.map(|it| date(it).unwrap_or(it));
+    let [from, to] = ends.map(|time| date(time).unwrap_or(time));
     let by = step.map(|step| format!(" by {step}")).unwrap_or_default();
     format!("{by} from {from} to {to} (excluded), {tz}")
 }

@@ -105,7 +105,7 @@ impl<'a> Run<'a> {
         bytes_per_s: usize,
     ) -> Result<Self, CopyError> {
         let mut plan = request_backup_plan(url, secret).await?.unwrap_or_default();
-        let urls = BTreeSet::from_iter(plan.stores.iter().filter_map(|it| it.url.as_deref()));
+        let urls = BTreeSet::from_iter(plan.stores.iter().filter_map(|store| store.url.as_deref()));
         let asked = join_all(urls.into_iter().map(|url| request_backup_plan(url, secret))).await;
         if asked.iter().all(Result::is_err)
             && let Some(Err(error)) = asked.first()
@@ -116,11 +116,12 @@ impl<'a> Run<'a> {
             ));
         }
         let all = asked.iter().flatten().flatten().chain([&plan]);
-        let divisions = all.clone().filter_map(|it| it.division.as_ref());
-        let divisions = divisions.filter_map(|it| headcount_log_amqp::kept_division(it.as_bytes()));
-        let division = divisions.max_by_key(|it| it.counters.changes().len());
+        let divisions = all.clone().filter_map(|plan| plan.division.as_ref());
+        let divisions =
+            divisions.filter_map(|text| headcount_log_amqp::kept_division(text.as_bytes()));
+        let division = divisions.max_by_key(|division| division.counters.changes().len());
         // The counters of a new cluster may not have heard each other yet.
-        plan.service = union(all.map(|it| &it.service));
+        plan.service = union(all.map(|plan| &plan.service));
         Ok(Self {
             url,
             secret,
@@ -154,7 +155,7 @@ impl<'a> Run<'a> {
             return Err(unusable(self.url, why));
         }
         let mut stores = self.plan.stores.iter();
-        match stores.find(|it| counter.is_none_or(|name| name.as_str() == it.counter)) {
+        match stores.find(|store| counter.is_none_or(|name| name.as_str() == store.counter)) {
             Some(store) => self.source(store),
             None => Ok(Source {
                 url: self.url,
@@ -185,7 +186,7 @@ impl<'a> Run<'a> {
             return Ok(None);
         }
         let plan = request_backup_plan(self.url, self.secret).await?;
-        Ok(plan.and_then(|it| it.reopenings))
+        Ok(plan.and_then(|plan| plan.reopenings))
     }
 
     /// Continues the backup of one store in `to`.
@@ -231,8 +232,13 @@ impl<'a> Run<'a> {
         progress: Progress<'_>,
     ) -> Result<Vec<BackupSummary>, CopyError> {
         let is_counter = self.plan.division.is_some();
-        if is_counter && of.all().any(|it| self.replicas(it).is_empty()) {
-            let names = Vec::from_iter(self.plan.stores.iter().map(|it| &*it.counter)).join(", ");
+        if is_counter
+            && of
+                .all()
+                .any(|partition| self.replicas(partition).is_empty())
+        {
+            let names =
+                Vec::from_iter(self.plan.stores.iter().map(|store| &*store.counter)).join(", ");
             let why = format!(
                 "this counter has only {names}: name a coordinator by --url, or one of them by \
                  --counter"
@@ -298,9 +304,9 @@ impl<'a> Run<'a> {
         label: Option<&BackupLabel>,
     ) -> Result<(), BackupError> {
         let known = label
-            .and_then(|it| it.origin.as_ref())
-            .filter(|it| is_identified(it));
-        match known.filter(|it| !it.service.is_same(&self.plan.service)) {
+            .and_then(|label| label.origin.as_ref())
+            .filter(|origin| is_identified(origin));
+        match known.filter(|origin| !origin.service.is_same(&self.plan.service)) {
             Some(other) if !self.plan.stores.is_empty() => Err(StoreError::Foreign {
                 path: dir.to_owned(),
                 detail: format!(
@@ -318,7 +324,7 @@ impl<'a> Run<'a> {
         self.plan
             .stores
             .iter()
-            .filter(|it| it.partition == partition)
+            .filter(|store| store.partition == partition)
             .collect()
     }
 
@@ -339,11 +345,12 @@ impl<'a> Run<'a> {
                 &"no replica is complete; headcount status tells why",
             ));
         }
-        let before = BackupDir::label(&set::dir_to_read(set, part)).map_err(|it| failed(&it))?;
-        replicas.sort_by_key(|it| {
+        let before =
+            BackupDir::label(&set::dir_to_read(set, part)).map_err(|error| failed(&error))?;
+        replicas.sort_by_key(|replica| {
             before
                 .as_ref()
-                .is_none_or(|label| label.counter != it.counter)
+                .is_none_or(|label| label.counter != replica.counter)
         });
         let mut is_fork = false;
         for replica in replicas {
@@ -390,7 +397,7 @@ impl<'a> Run<'a> {
     /// Tells the nodes with stores that all partitions are backed up. That is only for their
     /// metrics, so a node that is gone, or of an earlier release, is no error.
     async fn report_complete(&self) {
-        let urls = self.plan.stores.iter().map(|it| it.url.as_deref());
+        let urls = self.plan.stores.iter().map(|store| store.url.as_deref());
         let urls = BTreeSet::from_iter(urls.map(|url| url.unwrap_or(self.url)));
         let taken_at_ms = self.plan.now_ms;
         let reports = urls.into_iter();
@@ -459,7 +466,7 @@ pub async fn back_up_all(
         received.set(received.get() + bytes as u64);
         progress.borrow_mut()(received.get());
     };
-    let is_elsewhere = run.plan.stores.iter().any(|it| it.url.is_some());
+    let is_elsewhere = run.plan.stores.iter().any(|store| store.url.is_some());
     let stores = match Partitioning::new(run.plan.partitions) {
         Some(of) if counter.is_none() && (is_elsewhere || of.only().is_none()) => {
             run.all(to, of, progress).await?

@@ -59,20 +59,20 @@ impl Copied {
     pub fn total(&self) -> BackupSummary {
         let each = |field: fn(&BackupSummary) -> u64| self.stores.iter().map(field);
         BackupSummary {
-            taken_at_ms: each(|it| it.taken_at_ms).min().unwrap_or_default(),
-            counter: Vec::from_iter(self.stores.iter().map(|it| &*it.counter)).join(","),
-            tenants: each(|it| it.tenants).max().unwrap_or_default(),
-            items: each(|it| it.items).sum(),
-            sightings: each(|it| it.sightings).sum(),
-            reading_ids: each(|it| it.reading_ids).sum(),
+            taken_at_ms: each(|store| store.taken_at_ms).min().unwrap_or_default(),
+            counter: Vec::from_iter(self.stores.iter().map(|store| &*store.counter)).join(","),
+            tenants: each(|store| store.tenants).max().unwrap_or_default(),
+            items: each(|store| store.items).sum(),
+            sightings: each(|store| store.sightings).sum(),
+            reading_ids: each(|store| store.reading_ids).sum(),
             erased: self
                 .stores
                 .iter()
-                .map(|it| it.erased)
+                .map(|store| store.erased)
                 .max()
                 .unwrap_or_default(),
-            bytes: each(|it| it.bytes).sum(),
-            received_bytes: each(|it| it.received_bytes).sum(),
+            bytes: each(|store| store.bytes).sum(),
+            received_bytes: each(|store| store.received_bytes).sum(),
         }
     }
 }
@@ -192,9 +192,11 @@ pub(super) fn plan_of(stores: &[(String, Origin)], division: Option<&Division>) 
     };
     BackupPlan {
         now_ms: now_ms(),
-        partitions: stores.first().map_or(1, |(_, it)| it.partitioning.count()),
-        service: union(stores.iter().map(|(_, it)| &it.service)),
-        division: division.and_then(|it| String::from_utf8(division_to_keep(it)).ok()),
+        partitions: stores
+            .first()
+            .map_or(1, |(_, origin)| origin.partitioning.count()),
+        service: union(stores.iter().map(|(_, origin)| &origin.service)),
+        division: division.and_then(|division| String::from_utf8(division_to_keep(division)).ok()),
         stores: stores.iter().map(planned).collect(),
         reopenings: None,
     }

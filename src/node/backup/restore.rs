@@ -100,7 +100,9 @@ pub fn restore_for(
         raise_files_limit();
         of_stopped(open_sources(from)?)
     } else if let Some(of) = set::partitioning(from)? {
-        of.all().map(|it| of_set(from, (it, of))).collect()
+        of.all()
+            .map(|partition| of_set(from, (partition, of)))
+            .collect()
     } else {
         let why = "not a backup directory: it has no file BACKUP, and no partitions";
         vec![Ok(
@@ -196,7 +198,7 @@ struct Made(Vec<(PathBuf, bool)>);
 impl Made {
     fn watch(&mut self, dir: &Path) {
         let is_empty = |mut entries: fs::ReadDir| {
-            entries.all(|it| it.is_ok_and(|it| it.file_name() == "lost+found"))
+            entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == "lost+found"))
         };
         match fs::read_dir(dir).map(is_empty) {
             Ok(true) => self.0.push((dir.to_owned(), true)),
@@ -232,9 +234,9 @@ fn beside(dir: &Path) -> Result<Vec<Piece>, CopyError> {
         return Ok(Vec::new());
     };
     match partitioning_of(&whole).map(Partitioning::count) {
-        Some(its) if its != count => Err(unusable(
+        Some(found) if found != count => Err(unusable(
             whole.display(),
-            format!("it is of a service with {its} partitions, not {count}; name an empty one"),
+            format!("it is of a service with {found} partitions, not {count}; name an empty one"),
         )),
         _ => Ok(consistency::pieces(&whole)),
     }
@@ -293,11 +295,15 @@ fn origin_of(
     if !label.origin.as_ref().is_some_and(is_identified) {
         warnings.push(UNIDENTIFIED.to_owned());
     }
-    if let Some(origin) = label.origin.as_ref().filter(|it| it.restored.is_some()) {
+    if let Some(origin) = label
+        .origin
+        .as_ref()
+        .filter(|origin| origin.restored.is_some())
+    {
         return Ok(origin.clone());
     }
     let name = &label.counter;
-    let is_replica = CounterName::new(name).is_some_and(|it| it.may_be_of_partition());
+    let is_replica = CounterName::new(name).is_some_and(|name| name.may_be_of_partition());
     if let Some((node, rest)) = name.rsplit_once("-p").filter(|_| is_replica) {
         let (number, part) = (rest.split('-').next().unwrap_or(rest), place_of(dir));
         let advice = format!("its backup belongs in a directory p{number}ofN, beside the others");
@@ -441,7 +447,9 @@ fn name_of(source: &Source) -> Result<String, StoreError> {
 }
 
 fn of_stopped(sources: Vec<Source>) -> Vec<Result<Input<'static>, CopyError>> {
-    let stopped_at_ms = last_written_ms(&Vec::from_iter(sources.iter().map(|it| it.path.clone())));
+    let stopped_at_ms = last_written_ms(&Vec::from_iter(
+        sources.iter().map(|source| source.path.clone()),
+    ));
     let input = |source: Source| {
         let mut origin = as_history(&source.path, stopped_at_ms)?;
         let keys = source.reader.committed().keys();
@@ -449,7 +457,9 @@ fn of_stopped(sources: Vec<Source>) -> Vec<Result<Input<'static>, CopyError>> {
             restored.epoch = epoch_of(&name_of(&source)?, keys);
         }
         let label = BackupLabel {
-            taken_at_ms: origin.restored.map_or(stopped_at_ms, |it| it.taken_at_ms),
+            taken_at_ms: origin
+                .restored
+                .map_or(stopped_at_ms, |restored| restored.taken_at_ms),
             counter: LOCAL_COUNTER.to_owned(),
             keys,
             origin: Some(origin),

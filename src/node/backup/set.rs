@@ -123,10 +123,10 @@ pub(crate) fn open(set: &Path, of: Partitioning) -> Result<File, CopyError> {
     let harmless = ["lost+found", LOCK_FILE, KEYS_FILE];
     let has = match partitioning(set)? {
         _ if is_used(set) => Some("the data of a node".to_owned()),
-        Some(its) if its == of => None,
-        Some(its) => Some(format!(
+        Some(found) if found == of => None,
+        Some(found) => Some(format!(
             "a backup of {} partitions, not of {}",
-            its.count(),
+            found.count(),
             of.count()
         )),
         None => names

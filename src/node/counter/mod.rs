@@ -46,7 +46,9 @@ pub async fn counter(
     let (name, data_dir) = (&config.name.name, &config.store.dir.data_dir);
     refuse_file(data_dir, "--data-dir")?;
     let known = known(&config)?;
-    let stores = known.as_ref().map(|it| stores_to_come(&config, it));
+    let stores = known
+        .as_ref()
+        .map(|division| stores_to_come(&config, division));
     let stores = stores.transpose()?.unwrap_or(1);
     let Lifecycle {
         supervisor,

@@ -120,8 +120,8 @@ impl<'c> Replicas<'c> {
 
     fn keep_division(&self, parts: &Parts) -> Result<(), NodeError> {
         let division = parts.first().and_then(ClusterPart::division);
-        division.map_or(Ok(()), |it| {
-            stored_scheme::write(&self.config.store.dir.data_dir, it)
+        division.map_or(Ok(()), |division| {
+            stored_scheme::write(&self.config.store.dir.data_dir, division)
         })
     }
 
@@ -149,22 +149,25 @@ impl<'c> Replicas<'c> {
     /// data open after their end, and their successors have it.
     fn serve(&self) {
         let present = self.present.iter();
-        let counters = present.clone().map(|it| Arc::clone(&it.counter));
-        let former = self.former.running().map(|it| Arc::clone(&it.counter));
+        let counters = present.clone().map(|replica| Arc::clone(&replica.counter));
+        let former = self
+            .former
+            .running()
+            .map(|replica| Arc::clone(&replica.counter));
         self.served.set(counters.collect(), &Vec::from_iter(former));
         let origins = present
             .clone()
-            .map(|it| (it.backups.counter.clone(), it.origin.clone()));
+            .map(|replica| (replica.backups.counter.clone(), replica.origin.clone()));
         let (origins, parts) = (Vec::from_iter(origins), Arc::clone(&self.parts.borrow()));
         self.backups.describe(move || {
             let now = origins
                 .iter()
-                .map(|(name, it)| (name.clone(), it.borrow().clone()));
+                .map(|(name, origin)| (name.clone(), origin.borrow().clone()));
             let division = parts.first().and_then(ClusterPart::division);
             plan_of(&Vec::from_iter(now), division)
         });
         self.backups
-            .set(present.map(|it| it.backups.clone()).collect());
+            .set(present.map(|replica| replica.backups.clone()).collect());
     }
 
     /// Follows changes of the counters, and ends replicas that nobody needs any more. Returns only
@@ -212,8 +215,8 @@ impl<'c> Replicas<'c> {
         }
         let (stores, mut new) = (stores_of(&own), Vec::new());
         for own in own {
-            let is_it = |replica: &Replica| replica.counter.name() == own.name.as_str();
-            match (own.tenure, self.present.iter().position(is_it)) {
+            let is_own = |replica: &Replica| replica.counter.name() == own.name.as_str();
+            match (own.tenure, self.present.iter().position(is_own)) {
                 (Tenure::Present, None) => new.push(own),
                 (Tenure::Former, Some(at)) => {
                     let replica = self.present.remove(at);

@@ -36,7 +36,9 @@ pub(crate) fn place_of(dir: &Path) -> PartitionOf {
 
 /// Whether the service of an origin is that from which its items are.
 pub(crate) fn is_identified(origin: &Origin) -> bool {
-    origin.restored.is_none_or(|it| it.is_identified)
+    origin
+        .restored
+        .is_none_or(|restored| restored.is_identified)
 }
 
 /// The stores in a data directory that know their origin.
@@ -79,8 +81,8 @@ pub(crate) fn check(pieces: &[Piece], adopts: bool) -> Result<(), StoreError> {
     for (at, piece) in pieces.iter().enumerate() {
         let origin = &piece.origin;
         check_place(&piece.path, (origin.partition, origin.partitioning))?;
-        let fits = |it: &Piece| may_join(piece, it, adopts) || may_join(it, piece, adopts);
-        if let Some(other) = pieces[..at].iter().find(|it| !fits(it)) {
+        let fits = |other: &Piece| may_join(piece, other, adopts) || may_join(other, piece, adopts);
+        if let Some(other) = pieces[..at].iter().find(|other| !fits(other)) {
             return Err(StoreError::Foreign {
                 path: piece.path.clone(),
                 detail: format!(
@@ -97,15 +99,15 @@ pub(crate) fn check(pieces: &[Piece], adopts: bool) -> Result<(), StoreError> {
 }
 
 fn may_join(piece: &Piece, other: &Piece, adopts: bool) -> bool {
-    let (its, theirs) = (&piece.origin, &other.origin);
-    if !is_identified(its) || its.service.is_same(&theirs.service) {
+    let (ours, theirs) = (&piece.origin, &other.origin);
+    if !is_identified(ours) || ours.service.is_same(&theirs.service) {
         return true;
     }
     // A cluster that was started before its restore has drawn an id of its own.
     let began_at_ms = theirs.service.name().map(|id| id.began_at_ms());
-    let precedes = its
+    let precedes = ours
         .restored
-        .is_some_and(|it| Some(it.taken_at_ms) < began_at_ms);
+        .is_some_and(|restored| Some(restored.taken_at_ms) < began_at_ms);
     other.is_of_counter && theirs.restored.is_none() && (adopts || precedes)
 }
 
@@ -139,7 +141,7 @@ pub(crate) fn check_place(dir: &Path, is: PartitionOf) -> Result<(), StoreError>
 pub(crate) fn different_backups(pieces: &[Piece]) -> Option<String> {
     let times = pieces
         .iter()
-        .filter_map(|it| Some((it.origin.restored?.taken_at_ms, &it.path)));
+        .filter_map(|piece| Some((piece.origin.restored?.taken_at_ms, &piece.path)));
     let (oldest, newest) = (times.clone().min()?, times.max()?);
     (oldest.0 != newest.0).then(|| {
         format!(

@@ -44,14 +44,21 @@ impl LastBackupFile {
         let mut options = File::options();
         let options = options.write(true).create(true).truncate(true);
         options.mode(0o600).open(self.path(taken_at_ms))?;
-        let mut others = times_in(&self.data_dir).filter(|it| *it != taken_at_ms);
-        others.try_for_each(|it| fs::remove_file(self.path(it)))
+        let mut others = times_in(&self.data_dir).filter(|time_ms| *time_ms != taken_at_ms);
+        others.try_for_each(|time_ms| fs::remove_file(self.path(time_ms)))
     }
 }
 
 fn times_in(data_dir: &Path) -> impl Iterator<Item = u64> + use<> {
     let entries = fs::read_dir(data_dir).into_iter().flatten().flatten();
-    entries.filter_map(|it| it.file_name().to_str()?.strip_prefix(PREFIX)?.parse().ok())
+    entries.filter_map(|entry| {
+        entry
+            .file_name()
+            .to_str()?
+            .strip_prefix(PREFIX)?
+            .parse()
+            .ok()
+    })
 }
 
 impl LastBackup for LastBackupFile {

@@ -51,11 +51,11 @@ pub(crate) fn service_of(stores: &[(Identity, Option<Origin>)]) -> Service {
     let known = union(
         stores
             .iter()
-            .filter_map(|(_, it)| Some(&it.as_ref()?.service)),
+            .filter_map(|(_, origin)| Some(&origin.as_ref()?.service)),
     );
     let own = stores
         .iter()
-        .map(|(it, _)| ServiceId::new(it.created_at_ms, it.cluster));
+        .map(|(identity, _)| ServiceId::new(identity.created_at_ms, identity.cluster));
     match known.name() {
         Some(_) => known,
         None => Vec::from_iter(own.min()).into(),
@@ -103,17 +103,18 @@ fn mark_restore(store: &mut DiskStore) -> Result<(), NodeError> {
 pub(crate) fn settle_replica(dir: &Path, reader: &DiskReader) -> Result<Origin, StoreError> {
     let restored = match of_dir(dir)?.1 {
         Some(origin) if origin.service.name().is_some() => return Ok(origin),
-        origin => origin.and_then(|it| it.restored),
+        origin => origin.and_then(|origin| origin.restored),
     };
-    let kind = |restored: Option<Restored>| restored.map(|it| it.is_identified);
+    let kind = |restored: Option<Restored>| restored.map(|restored| restored.is_identified);
     let beside = whole_of(dir)
         .into_iter()
         .flat_map(|(whole, _)| Vec::from_iter(named_dirs(&whole)));
     let found = beside
         .chain([dir.to_owned()])
         .filter_map(|dir| of_dir(&dir).ok());
-    let alike =
-        found.filter(|(_, it)| kind(it.as_ref().and_then(|it| it.restored)) == kind(restored));
+    let alike = found.filter(|(_, origin)| {
+        kind(origin.as_ref().and_then(|origin| origin.restored)) == kind(restored)
+    });
     let origin = origin_at(dir, service_of(&Vec::from_iter(alike)), restored);
     keep(reader, &origin);
     Ok(origin)
@@ -140,7 +141,7 @@ fn keep(reader: &DiskReader, origin: &Origin) {
 
 /// Whether the history of the store in `dir` came from a backup or from `serve`.
 pub(crate) fn is_restored(dir: &Path) -> bool {
-    of_dir(dir).is_ok_and(|(_, origin)| origin.is_some_and(|it| it.restored.is_some()))
+    of_dir(dir).is_ok_and(|(_, origin)| origin.is_some_and(|origin| origin.restored.is_some()))
 }
 
 /// Whether `dir` is restored, and no node has taken it yet.
@@ -168,7 +169,7 @@ pub(crate) fn last_written_ms(dirs: &[PathBuf]) -> u64 {
         .filter_map(|file| file.metadata().ok()?.modified().ok())
         .max();
     let since = last.and_then(|at| at.duration_since(SystemTime::UNIX_EPOCH).ok());
-    since.map_or_else(now_ms, |it| it.as_millis() as u64)
+    since.map_or_else(now_ms, |since| since.as_millis() as u64)
 }
 
 /// Makes those of these stores that `serve` has used restored ones, which a counter takes.

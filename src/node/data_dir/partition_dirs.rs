@@ -142,7 +142,10 @@ pub(crate) fn local_dirs(
 
 /// Refuses a directory that `headcount repartition` has not finished.
 pub(crate) fn refuse_unfinished(data_dir: &Path) -> Result<(), NodeError> {
-    if data_dir.extension().is_some_and(|it| it == UNFINISHED) {
+    if data_dir
+        .extension()
+        .is_some_and(|extension| extension == UNFINISHED)
+    {
         Err(NodeError::Setting {
             key: "data-dir",
             detail: format!(
@@ -164,7 +167,8 @@ pub(crate) fn refuse_unfinished(data_dir: &Path) -> Result<(), NodeError> {
 pub fn stores_in(data_dir: &Path) -> Result<(Vec<PathBuf>, Option<u16>), NodeError> {
     refuse_file(data_dir, "--data-dir")?;
     refuse_unfinished(data_dir)?;
-    let Some(partitioning) = partitioning_of(data_dir).filter(|it| it.only().is_none()) else {
+    let Some(partitioning) = partitioning_of(data_dir).filter(|found| found.only().is_none())
+    else {
         return Ok((vec![data_dir.to_owned()], None));
     };
     let dirs = part_dirs(data_dir);

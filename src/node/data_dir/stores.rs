@@ -231,7 +231,7 @@ pub fn salvage(config: &StoreArgs, to: &Path) -> Result<(Salvaged, Recount), Nod
     refuse_file(from, "--data-dir")?;
     refuse_file(to, "--to")?;
     let part = part_of(from).or_else(|| part_of(&from.canonicalize().ok()?));
-    if part != part_of(to) || partitioning_of(from).is_some_and(|it| it.only().is_none()) {
+    if part != part_of(to) || partitioning_of(from).is_some_and(|found| found.only().is_none()) {
         return Err(NodeError::Setting {
             key: "to",
             detail: "one of several partitions must keep its name, or it would pass for all of \
