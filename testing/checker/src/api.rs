@@ -121,7 +121,8 @@ pub fn usage_path(usage: &Usage) -> String {
     } else {
         format!("/items/{tenant}/usage?")
     };
-    let [from, to] = [usage.period.start, usage.period.end].map(|it| instant(it * QUARTER_S));
+    let [from, to] =
+        [usage.period.start, usage.period.end].map(|quarter| instant(quarter * QUARTER_S));
     let step = usage.step.map(|step| format!("step={}&", step.as_str()));
     let (step, measure) = (step.unwrap_or_default(), usage.measure.as_str());
     format!("{route}from={from}&to={to}&{step}measure={measure}&")

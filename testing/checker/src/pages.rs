@@ -39,7 +39,7 @@ pub(super) fn judge(
     has_form(page, listed)?;
     if exact {
         leaves_nobody_out(begun, listed)?;
-        for tenant in begun.declared.keys().filter(|it| listed.omits(it)) {
+        for tenant in begun.declared.keys().filter(|tenant| listed.omits(tenant)) {
             ledger.deletions.judge_count(begun, exact, tenant, 0)?;
         }
     }

@@ -64,7 +64,7 @@ fn file(bytes: &[u8]) {
         // No item can be taken for this header, because none has a control character.
         let mut text = "\x01,tenant,row\n".to_owned();
         for item in &found {
-            let [id, tenant] = item.each_ref().map(|it| it.replace('"', "\"\""));
+            let [id, tenant] = item.each_ref().map(|field| field.replace('"', "\"\""));
             text += &format!("\"{id}\",\"{tenant}\",1\n");
         }
         let options = Options {

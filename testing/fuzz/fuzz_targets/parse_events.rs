@@ -58,7 +58,8 @@ pub(crate) fn run(body: &[u8]) {
         assert_eq!(read(Dated::Items(format)), expected);
         assert_eq!(read(Dated::Events(format)), expected);
         let named = (&layout, Timing::Own(NOW));
-        let read_named = |it: Invalid<'_>| parse_named(named, format, body, ITEMS_MAX, it.into());
+        let read_named =
+            |invalid: Invalid<'_>| parse_named(named, format, body, ITEMS_MAX, invalid.into());
         assert_eq!(check(read_named), expected);
         if format == Format::Json {
             let cloud_events = read(Dated::CloudEvent).or(read(Dated::CloudEventBatch));

@@ -30,9 +30,9 @@ fn check(mapping: &Mapping, dated: Dated, body: &[u8]) {
     assert!(whole.is_err() || whole == partly, "all are valid");
     let Ok(readings) = partly else { return };
     assert_eq!(item_count(&readings.tenants), readings.count);
-    for group in readings.tenants.iter().map(|it| &it.tenant) {
+    for group in readings.tenants.iter().map(|items| &items.tenant) {
         assert_eq!(GroupName::new(group.as_str()).as_ref(), Ok(group));
-        assert!(group.version().is_some_and(|it| !it.is_void()));
+        assert!(group.version().is_some_and(|version| !version.is_void()));
     }
 }
 
@@ -56,9 +56,9 @@ pub(crate) fn run(body: &[u8]) {
     if let Ok(value) = Decimal::value(&text) {
         assert!(value.is_value() && Decimal::value(&value.to_string()) == Ok(value));
     }
-    assert!(Version::read(&text).is_none_or(|it| it.as_str() == text));
-    assert!(PageEnd::of_cursor(&text).is_none_or(|it| it.cursor() == text));
+    assert!(Version::read(&text).is_none_or(|version| version.as_str() == text));
+    assert!(PageEnd::of_cursor(&text).is_none_or(|end| end.cursor() == text));
     for order in [Order::Asc, Order::Desc] {
-        assert!(EntryKey::of_cursor(&text, order).is_none_or(|it| it.cursor(order) == text));
+        assert!(EntryKey::of_cursor(&text, order).is_none_or(|key| key.cursor(order) == text));
     }
 }

@@ -46,7 +46,8 @@ impl SimCluster {
             .zip(split(other))
             .is_some_and(|(ours, theirs)| {
                 let mut lacking = theirs.1.difference(&ours.1);
-                ours.0 >= theirs.0 && lacking.all(|it| store.committed().erased().hides(&it.0))
+                ours.0 >= theirs.0
+                    && lacking.all(|(group, _)| store.committed().erased().hides(group))
             })
     }
 
@@ -135,11 +136,14 @@ pub(crate) fn lookup(store: &DiskReader) -> impl Fn(&GroupName, &str) -> Option<
 fn keys_up_to(store: &DiskReader, last: GroupKind) -> Option<HashSet<(GroupName, ItemHash)>> {
     let mut all = HashSet::new();
     for group in store.snapshot().ok()?.items {
-        let TenantItems { tenant, hashes } = group.ok()?;
-        if tenant.kind() > last {
+        let TenantItems {
+            tenant: group,
+            hashes,
+        } = group.ok()?;
+        if group.kind() > last {
             break;
         }
-        all.extend(hashes.into_iter().map(|hash| (tenant.clone(), hash)));
+        all.extend(hashes.into_iter().map(|hash| (group.clone(), hash)));
     }
     Some(all)
 }
@@ -184,7 +188,7 @@ fn check_items(store: &DiskReader, expected: &Expected) -> Result<(), String> {
     };
     let lost = expected.iter().filter(is_lost);
     let mut lost: Vec<_> = lost
-        .map(|((tenant, _), (id, _))| format!("{tenant}/{id}"))
+        .map(|((group, _), (id, _))| format!("{group}/{id}"))
         .collect();
     lost.sort();
     Err(format!("{} were acknowledged and are lost", lost.join(" ")))

@@ -105,8 +105,11 @@ pub(crate) fn report(all: bool) -> String {
     let mut text = String::from("reached  branch\n");
     if !all {
         for (branch, beginning) in BRANCHES {
-            let own = reached.values().filter(|it| it.0.starts_with(beginning));
-            text += &format!("{:>7}  {branch}\n", own.map(|it| it.1).sum::<u64>());
+            let own = reached
+                .values()
+                .filter(|(message, _)| message.starts_with(beginning));
+            let total: u64 = own.map(|(_, count)| *count).sum();
+            text += &format!("{total:>7}  {branch}\n");
         }
         let others = missed.len();
         return text + &format!("  never  {others} branches; --coverage lists all\n");

@@ -45,7 +45,7 @@ fn may_lose(cluster: &SimCluster, name: &str, lost: Option<Epoch>) -> bool {
     others.any(|other| {
         cluster
             .running(&other)
-            .is_some_and(|it| cluster.has_keys_of(&it.store, &own.store))
+            .is_some_and(|peer| cluster.has_keys_of(&peer.store, &own.store))
             && has_batches_of(cluster, &other, name, lost)
             && cluster.is_whole(&other)
     })

@@ -122,7 +122,7 @@ impl SimCluster {
                 running => running,
             },
         };
-        let supervisor = running.as_ref().map(|it| it.supervisor.clone());
+        let supervisor = running.as_ref().map(|process| process.supervisor.clone());
         let supervisor = supervisor.unwrap_or_default();
         let counter = CounterName::new(name).expect("the simulator chooses valid names");
         let amqp = self.amqp(&client, &supervisor, vec![counter.clone()]);
@@ -314,7 +314,9 @@ impl SimCluster {
     /// Whether a process continues although a write of its disk has failed.
     pub(crate) fn ignores_failure(&self, name: &str, number: u64) -> bool {
         let machines = self.counters.lock();
-        let machine = machines.get(name).filter(|it| it.disk.has_failed());
+        let machine = machines
+            .get(name)
+            .filter(|machine| machine.disk.has_failed());
         let running = machine.and_then(|machine| machine.running.as_ref());
         running.is_some_and(|running| {
             let supervisor = &running.supervisor;
@@ -341,7 +343,7 @@ impl SimCluster {
         let twin = self.twin.lock().clone();
         let twin = twin.filter(|(of, _)| of == name).map(|(_, twin)| twin);
         let mut processes = [self.running(name), twin].into_iter().flatten();
-        processes.find(|it| it.number == number)
+        processes.find(|process| process.number == number)
     }
 
     /// The counter whose process is this user at the broker, while it runs.
@@ -350,7 +352,7 @@ impl SimCluster {
         let machines = self.counters.lock();
         let running = machines
             .iter()
-            .filter_map(|(name, it)| Some((name.clone(), it.running.clone()?)));
+            .filter_map(|(name, machine)| Some((name.clone(), machine.running.clone()?)));
         running
             .chain(twin)
             .find(|(_, process)| process.client == client)

@@ -221,8 +221,10 @@ fn shorten(mut story: Vec<String>) -> Vec<String> {
 /// Runs one seed. Returns its virtual time, or the story of what went wrong.
 fn simulate(seed: u64, args: &Args) -> Result<Duration, String> {
     let plan = args.plan(seed);
-    let scenario = plan.scenario.and_then(|it| it.to_possible_value());
-    let scenario = scenario.map(|it| format!(" --scenarios {}", it.get_name()));
+    let scenario = plan
+        .scenario
+        .and_then(|scenario| scenario.to_possible_value());
+    let scenario = scenario.map(|scenario| format!(" --scenarios {}", scenario.get_name()));
     let load = plan.load().map(|load| format!(" --{load}"));
     let options = scenario.unwrap_or_default() + &load.unwrap_or_default();
     let run = |plan: &Plan| match catch_unwind(AssertUnwindSafe(|| run::run(plan))) {

@@ -26,7 +26,7 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 pub(crate) async fn miss_move(cluster: &Arc<SimCluster>, name: &str, face: usize, faces: usize) {
     let (world, all) = (&cluster.world, cluster.names());
     let is_healthy =
-        cluster.names_with_former() == all && all.iter().all(|it| cluster.is_whole(it));
+        cluster.names_with_former() == all && all.iter().all(|counter| cluster.is_whole(counter));
     let Some(sleeper) = cluster.coordinator(face).filter(|_| is_healthy) else {
         return;
     };
@@ -42,7 +42,7 @@ pub(crate) async fn miss_move(cluster: &Arc<SimCluster>, name: &str, face: usize
     sleeper.supervisor.pause().end();
     sleep(STEP).await;
     (0..faces).for_each(|face| cluster.kill_coordinator(face, false));
-    let mut staying = all.iter().filter(|it| *it != name);
+    let mut staying = all.iter().filter(|counter| *counter != name);
     if let Some(wiped) = staying.next().filter(|_| has_caught_up) {
         cluster.note_loss(wiped);
         cluster.kill_counter(wiped, Death::Disk);
@@ -60,8 +60,15 @@ pub(crate) async fn miss_move(cluster: &Arc<SimCluster>, name: &str, face: usize
         world.violated(format_args!("{name} has left batches in its queue"));
     }
     cluster.repair_disk(name);
-    all.iter().for_each(|it| cluster.start_counter(it));
-    until(|| cluster.names().iter().all(|it| cluster.is_whole(it))).await;
+    all.iter()
+        .for_each(|counter| cluster.start_counter(counter));
+    until(|| {
+        cluster
+            .names()
+            .iter()
+            .all(|counter| cluster.is_whole(counter))
+    })
+    .await;
 }
 
 /// Waits some time for a condition. Returns whether it holds.

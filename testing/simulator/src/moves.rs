@@ -61,22 +61,32 @@ impl SimCluster {
     pub(crate) fn change_settings(&self) {
         let mut holders = Holders::default();
         let (machines, former) = (self.counters.lock(), self.former.lock());
-        for (name, machine) in machines.iter().filter(|it| !former.contains_key(it.0)) {
+        for (name, machine) in machines
+            .iter()
+            .filter(|(name, _)| !former.contains_key(*name))
+        {
             let name = CounterName::new(name);
-            holders.present.extend(name.map(|it| (it, machine.since)));
+            holders
+                .present
+                .extend(name.map(|name| (name, machine.since)));
         }
         for name in former.keys() {
             let since = machines.get(name).map_or(0, |machine| machine.since);
             holders
                 .former
-                .extend(CounterName::new(name).map(|it| (it, since)));
+                .extend(CounterName::new(name).map(|name| (name, since)));
         }
         self.settings
             .send_replace(Arc::new([ClusterPart::undivided(holders)]));
     }
 
     fn next_change(&self) -> usize {
-        let last = self.counters.lock().values().map(|it| it.since).max();
+        let last = self
+            .counters
+            .lock()
+            .values()
+            .map(|machine| machine.since)
+            .max();
         last.unwrap_or(0) + 1
     }
 
@@ -101,7 +111,9 @@ impl SimCluster {
     pub(crate) fn may_complete_all(&self, name: &str) -> bool {
         let is_older = |other: &String| is_younger_replica(name, other);
         let former = self.former.lock().clone();
-        let leaving = former.iter().filter(|(_, it)| **it != Tenure::Removed);
+        let leaving = former
+            .iter()
+            .filter(|(_, tenure)| **tenure != Tenure::Removed);
         let named = self.names();
         let all = named.iter().chain(leaving.map(|(other, _)| other));
         is_senior_replica(name, all, named.len()) || !named.iter().any(is_older)
@@ -113,9 +125,14 @@ impl SimCluster {
         let Some(running) = self.running(name) else {
             return;
         };
-        let omits = |it: &Sighting| {
-            let (node, is_alive) = (&it.announcement, it.seen_at.elapsed() < LIVES_FOR);
-            is_alive && node.role == Role::Coordinator && !node.named.iter().any(|it| it == name)
+        let omits = |sighting: &Sighting| {
+            let (node, is_alive) = (
+                &sighting.announcement,
+                sighting.seen_at.elapsed() < LIVES_FOR,
+            );
+            is_alive
+                && node.role == Role::Coordinator
+                && !node.named.iter().any(|named| named == name)
         };
         if running.presence.nodes().borrow().values().any(omits) {
             self.relied_on_unnamed.store(true, Ordering::Relaxed);
@@ -127,7 +144,7 @@ impl SimCluster {
         let mut running = self.names_with_former().into_iter();
         !running.any(|name| {
             let running = self.running(&name).filter(|_| self.may_complete_all(&name));
-            running.is_some_and(|it| it.store.committed().complete())
+            running.is_some_and(|process| process.store.committed().complete())
         })
     }
 

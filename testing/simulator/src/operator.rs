@@ -64,7 +64,9 @@ async fn heals(cluster: &SimCluster) -> bool {
 
 /// Whether one of these complete counters can make all others complete.
 fn has_source(cluster: &SimCluster, complete: impl IntoIterator<Item = String>) -> bool {
-    complete.into_iter().any(|it| cluster.may_complete_all(&it))
+    complete
+        .into_iter()
+        .any(|name| cluster.may_complete_all(&name))
 }
 
 /// Accepts what a coordinator's plan lists. Returns whether nothing was missing.

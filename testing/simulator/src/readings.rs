@@ -100,7 +100,7 @@ pub(crate) async fn is_settled(cluster: &SimCluster, faces: usize) -> Result<(),
             .store;
         let versions = store
             .snapshot()
-            .and_then(|it| it.readings.collect::<Result<Vec<_>, _>>());
+            .and_then(|snapshot| snapshot.readings.collect::<Result<Vec<_>, _>>());
         let versions = versions.map_err(|error| error.to_string())?;
         if !matches!(
             (is_ledger_right(&store), count_orphans(&store)),
@@ -109,7 +109,7 @@ pub(crate) async fn is_settled(cluster: &SimCluster, faces: usize) -> Result<(),
             return Err(format!("{name} has other totals than facts"));
         } else if common
             .replace(versions)
-            .is_some_and(|it| Some(it) != common)
+            .is_some_and(|previous| Some(previous) != common)
         {
             return Err(format!("{name} has other readings"));
         }

@@ -21,7 +21,7 @@ use tokio::sync::watch;
 pub(crate) async fn restore_backup(cluster: &Arc<SimCluster>, name: &str) {
     let world = &cluster.world;
     let running = cluster.running(name).filter(|_| cluster.is_whole(name));
-    let Some(Ok(disk)) = running.map(|it| restored_from(&it.store)) else {
+    let Some(Ok(disk)) = running.map(|process| restored_from(&process.store)) else {
         return;
     };
     let restored = Restored {

@@ -216,12 +216,14 @@ impl Scene<'_> {
     /// Lets counters empty their queues while the broker accepts no generation of theirs. Then they
     /// lose their disks and their markers `started`.
     async fn unmark_before_renewal(&self, names: &[String]) {
-        names.iter().for_each(|it| self.cluster.start_counter(it));
+        names
+            .iter()
+            .for_each(|name| self.cluster.start_counter(name));
         sleep(STILL_LISTENS).await;
         self.cluster.broker.set_alarm(true);
         sleep(STEP).await;
-        let is_renewed = |it: &String| self.cluster.running(it)?.store.generation();
-        if self.most_items() == Some(0) || names.iter().any(|it| is_renewed(it).is_some()) {
+        let is_renewed = |name: &String| self.cluster.running(name)?.store.generation();
+        if self.most_items() == Some(0) || names.iter().any(|name| is_renewed(name).is_some()) {
             let why = "the scenario needs a counter with items and without a generation";
             self.cluster.world.violated(why);
         }

@@ -128,7 +128,9 @@ impl Published {
         let batches = all.values().flatten();
         let acceptances: Vec<_> = batches.filter_map(|batch| batch.acceptance()).collect();
         let is_accepted = |loss: &LossId| {
-            let mut effects = acceptances.iter().map(|it| it.completes.of(name, *loss));
+            let mut effects = acceptances
+                .iter()
+                .map(|acceptance| acceptance.completes.of(name, *loss));
             effects.any(|effect| effect == AcceptanceEffect::Complete)
         };
         let losses = (0..LOSSES_MAX).map(|losses| LossId::new(life, losses));
@@ -274,7 +276,7 @@ impl SimCluster {
         let is_first_start = status.epochs == 0 && !witnessed.consumers.contains(name);
         let mut accepted = self.published.accepted(name, process.number).into_iter();
         // Each acceptance is a reason once.
-        if has_caught_up || is_first_start || accepted.any(|it| witnessed.repaired.insert(it)) {
+        if has_caught_up || is_first_start || accepted.any(|loss| witnessed.repaired.insert(loss)) {
             Ok(())
         } else {
             Err("it has become complete without a reason".to_owned())

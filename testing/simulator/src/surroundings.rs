@@ -221,10 +221,12 @@ pub(crate) async fn cut_off(cluster: &SimCluster, name: &str, face: usize) {
 /// Pauses the process of a counter or of a coordinator.
 pub(crate) async fn pause_process(cluster: &SimCluster, name: &str, face: usize) {
     let (world, broker) = (&cluster.world, &cluster.broker);
-    let counter = cluster.process(name).map(|it| (it.client, it.supervisor));
+    let counter = cluster
+        .process(name)
+        .map(|process| (process.client, process.supervisor));
     let coordinator = cluster
         .coordinator(face)
-        .map(|it| (it.client, it.supervisor));
+        .map(|process| (process.client, process.supervisor));
     let chosen = if world.happens(50) {
         counter
     } else {

@@ -35,7 +35,11 @@ struct Keys {
 impl Keys {
     /// The keys of each of these tenants, and of all others that the store has.
     fn of(store: &DiskReader, tenants: &[String]) -> Result<BTreeMap<String, Self>, StoreError> {
-        let mut all = BTreeMap::from_iter(tenants.iter().map(|it| (it.clone(), Self::default())));
+        let mut all = BTreeMap::from_iter(
+            tenants
+                .iter()
+                .map(|tenant| (tenant.clone(), Self::default())),
+        );
         for group in store.snapshot()?.items {
             let TenantItems { tenant, hashes } = group?;
             let keys = all.entry(tenant.tenant().as_str().to_owned()).or_default();
@@ -66,7 +70,7 @@ impl Keys {
             self.sightings
                 .iter()
                 .copied()
-                .filter(|it| self.counts(&it.0)),
+                .filter(|(hash, _)| self.counts(hash)),
         )
     }
 
@@ -144,7 +148,10 @@ pub(crate) async fn is_settled(cluster: &SimCluster, faces: usize) -> Result<(),
                 return Err(why);
             }
         }
-        if common.replace(all).is_some_and(|it| Some(it) != common) {
+        if common
+            .replace(all)
+            .is_some_and(|previous| Some(previous) != common)
+        {
             return Err(format!("{name} has other keys"));
         }
     }
@@ -164,7 +171,8 @@ async fn check_coordinator(
 ) -> Result<(), String> {
     let node = cluster.coordinator(face);
     let node = node.ok_or(format!("coordinator {face} does not run"))?;
-    let usage = checker::Usage::all_of(tenant).map(|it| (keys.model(&it), What::Usage(it)));
+    let usage =
+        checker::Usage::all_of(tenant).map(|usage| (keys.model(&usage), What::Usage(usage)));
     let count = (
         Shown::Counts(vec![keys.count()]),
         What::Counts(vec![tenant.to_owned()]),

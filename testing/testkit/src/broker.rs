@@ -158,7 +158,10 @@ impl Broker {
     pub fn new_vhost(&self) -> Vhost {
         static NUMBER: AtomicU32 = AtomicU32::new(1);
         let name = format!("v{}", NUMBER.fetch_add(1, Ordering::SeqCst));
-        let vhost = if SHARED.get().is_some_and(|it| std::ptr::eq(&**it, self)) {
+        let vhost = if SHARED
+            .get()
+            .is_some_and(|shared| std::ptr::eq(&**shared, self))
+        {
             Vhost::temporary(&name)
         } else {
             Vhost::named(&name)

@@ -40,12 +40,12 @@ impl Change {
             (&item.tenant, key(number(item)))
         }
         match self {
-            Self::Add(Post::Items(items)) => items.iter().map(|it| of(it, Key::Id)).collect(),
-            Self::Add(Post::Events(events)) => Vec::from_iter(events.iter().flat_map(|it| {
-                let sighting = |id| Key::Sighting(id, it.quarter());
-                [of(&it.item, Key::Id), of(&it.item, sighting)]
+            Self::Add(Post::Items(items)) => items.iter().map(|item| of(item, Key::Id)).collect(),
+            Self::Add(Post::Events(events)) => Vec::from_iter(events.iter().flat_map(|event| {
+                let sighting = |id| Key::Sighting(id, event.quarter());
+                [of(&event.item, Key::Id), of(&event.item, sighting)]
             })),
-            Self::Void(items) => items.iter().map(|it| of(it, Key::Void)).collect(),
+            Self::Void(items) => items.iter().map(|item| of(item, Key::Void)).collect(),
             Self::Erase(tenant) => vec![(tenant, Key::Mark)],
         }
     }
@@ -156,7 +156,11 @@ impl Deletions {
 
     fn keys(&self, tenant: &str, is_meant: impl Fn(Known) -> bool) -> Keys {
         let all = self.0.get(tenant).into_iter().flatten();
-        Keys(all.filter(|it| is_meant(*it.1)).map(|it| *it.0).collect())
+        Keys(
+            all.filter(|(_, known)| is_meant(**known))
+                .map(|(key, _)| *key)
+                .collect(),
+        )
     }
 
     /// What is required of a read that begins now, for each declared tenant that it asks for.
@@ -173,7 +177,9 @@ impl Deletions {
                 _ => known.is_certain(read.face),
             });
             let token = read.after.iter().flat_map(|token| &token.change);
-            let token = token.flat_map(Change::keys).filter(|it| it.0 == tenant);
+            let token = token
+                .flat_map(Change::keys)
+                .filter(|(owner, _)| *owner == tenant);
             keys.0.extend(token.map(|(_, key)| key));
             (tenant.clone(), keys)
         });

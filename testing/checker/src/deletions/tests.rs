@@ -51,15 +51,18 @@ fn an_attempted_deletion_may_hold_and_a_required_one_must() {
         let mut ledger = ledger();
         ledger.deletions.attempt(&change);
         ledger.deletions.refuse(&change);
-        assert_eq!(right(&mut ledger, |it| it), [2]);
+        assert_eq!(right(&mut ledger, |read| read), [2]);
         ledger.deletions.attempt(&change);
         ledger.deletions.acknowledge(1, &change);
-        assert_eq!(right(&mut ledger, |it| it), Vec::from_iter(left..=2));
-        let strong = |it: Read| it.consistency(Consistency::Strong);
+        assert_eq!(right(&mut ledger, |read| read), Vec::from_iter(left..=2));
+        let strong = |read: Read| read.consistency(Consistency::Strong);
         assert_eq!(right(&mut ledger, strong), [left]);
-        assert_eq!(right(&mut ledger, |it| it.after(&change.token(""))), [left]);
+        assert_eq!(
+            right(&mut ledger, |read| read.after(&change.token(""))),
+            [left]
+        );
         ledger.start(0, 2);
-        assert_eq!(right(&mut ledger, |it| it.at(0, 2)), [left]);
+        assert_eq!(right(&mut ledger, |read| read.at(0, 2)), [left]);
     }
 }
 
@@ -79,5 +82,5 @@ fn a_void_that_was_shown_stays() {
     assert!(may_say("1", true, false) && !may_say("1", true, true));
     assert!(may_say("1", false, true));
     assert!(!may_say("1", true, false) && !may_say("1", false, false));
-    assert_eq!(right(&mut ledger, |it| it), [1]);
+    assert_eq!(right(&mut ledger, |read| read), [1]);
 }

@@ -122,7 +122,7 @@ impl Readings {
                 quarter: dice.below(QUARTERS.into()) as u32,
                 values: meters
                     .iter()
-                    .map(|it| (*it, dice.below(2_000) as i64 - 500))
+                    .map(|meter| (*meter, dice.below(2_000) as i64 - 500))
                     .collect(),
                 dimensions: draw_dimensions(id, dice),
             };
@@ -169,7 +169,7 @@ impl Readings {
     /// The posts that are not acknowledged.
     pub fn open(&self) -> Vec<usize> {
         (0..self.posts.len())
-            .filter(|it| !self.acknowledged.contains(it))
+            .filter(|post| !self.acknowledged.contains(post))
             .collect()
     }
 
@@ -202,7 +202,7 @@ impl Readings {
         for (number, post) in self.posts.iter().enumerate() {
             for (id, version) in post
                 .iter()
-                .filter(|it| it.1.share(read.meter, None).is_some())
+                .filter(|(_, version)| version.share(read.meter, None).is_some())
             {
                 let is_required = read.required.contains(&number);
                 ids.entry(*id).or_default().push((version, is_required));
@@ -210,9 +210,12 @@ impl Readings {
         }
         let possible = ids.into_iter().map(|(id, mut versions)| {
             versions.sort();
-            let last = versions.iter().position(|it| it.1);
+            let last = versions.iter().position(|(_, is_required)| *is_required);
             let count = last.unwrap_or(versions.len()) + 1;
-            let versions = versions.iter().map(|it| it.0).chain([&Version::Void]);
+            let versions = versions
+                .iter()
+                .map(|(version, _)| *version)
+                .chain([&Version::Void]);
             (id, versions.take(count).collect())
         });
         possible.collect()
@@ -222,7 +225,9 @@ impl Readings {
     fn bounds(&self, read: &MeterRead, group: Option<&str>) -> (i64, i64) {
         let possible = self.possible(read).into_values();
         possible.fold((0, 0), |(least, most), versions| {
-            let shares = versions.iter().filter_map(|it| it.share(read.meter, group));
+            let shares = versions
+                .iter()
+                .filter_map(|version| version.share(read.meter, group));
             (
                 least + shares.clone().min().unwrap_or(0),
                 most + shares.max().unwrap_or(0),
@@ -251,19 +256,19 @@ impl Readings {
         let entries = answer["readings"].as_array();
         let entries = entries.filter(|_| answer["exact"] == true);
         let entries = entries.ok_or(format!("{} answers {answer}", read.path))?;
-        if !entries.is_sorted_by_key(|it| it["time"].as_str()) {
+        if !entries.is_sorted_by_key(|entry| entry["time"].as_str()) {
             return Err(format!("the times do not ascend in {answer}"));
         }
         let (mut possible, mut sums) = (self.possible(read), BTreeMap::new());
         for entry in entries {
             let value = entry["values"][read.meter].as_str();
-            let value = value.and_then(|it| it.parse::<i64>().ok());
+            let value = value.and_then(|text| text.parse::<i64>().ok());
             let model = entry["dimensions"]["model"].as_str();
             *sums.entry(model).or_insert(0) += value.ok_or(format!("{entry} has no value"))?;
             let Some(id) = entry["id"].as_str() else {
                 continue;
             };
-            let is_it = |version: &&Version| {
+            let matches_entry = |version: &&Version| {
                 let Version::Reading { revision, .. } = version else {
                     return false;
                 };
@@ -272,7 +277,7 @@ impl Readings {
                     && version.dimension("user") == entry["dimensions"]["user"].as_str()
             };
             let versions = id.parse().ok().and_then(|id| possible.remove(&id));
-            if !versions.is_some_and(|it| it.iter().any(is_it)) {
+            if !versions.is_some_and(|versions| versions.iter().any(matches_entry)) {
                 return Err(format!(
                     "{entry} is repeated, displaced or was never posted"
                 ));
@@ -291,7 +296,11 @@ impl Readings {
     }
 
     fn judge_sum(&self, read: &MeterRead, answer: &Value) -> Result<(), String> {
-        let total = |of: &Value| of["total"].as_str().and_then(|it| it.parse::<i64>().ok());
+        let total = |of: &Value| {
+            of["total"]
+                .as_str()
+                .and_then(|text| text.parse::<i64>().ok())
+        };
         let groups = answer["groups"]
             .as_array()
             .filter(|_| answer["exact"] == true);
@@ -299,9 +308,9 @@ impl Readings {
         for model in MODELS {
             let group = groups
                 .iter()
-                .find(|it| it["dimensions"]["model"] == json!(model));
+                .find(|group| group["dimensions"]["model"] == json!(model));
             let (shown, (least, most)) = (group.map_or(Some(0), total), self.bounds(read, model));
-            let shown = shown.filter(|it| (least..=most).contains(it));
+            let shown = shown.filter(|sum| (least..=most).contains(sum));
             sum += shown.ok_or(format!("{model:?} must be {least} to {most} in {answer}"))?;
         }
         (total(answer) == Some(sum))
@@ -339,8 +348,10 @@ mod tests {
         readings.acknowledge(1);
         assert_eq!(right(&mut readings), [5]);
         let mut is_list = |entries: &[(u64, &str)]| {
-            let entry =
-                |it: &(u64, &str)| json!({"id": "1", "revision": it.0, "values": {"a": it.1}});
+            let entry = |(revision, value): &(u64, &str)| {
+                let values = json!({"a": value});
+                json!({"id": "1", "revision": revision, "values": values})
+            };
             let entries = Value::from_iter(entries.iter().map(entry));
             let answer = json!({"exact": true, "readings": entries});
             readings.judge(&readings.begin(SUM_TURNS), &answer).is_ok()

@@ -246,10 +246,13 @@ async fn send(
     world.ledger.lock().deletions.attempt(change);
     let may_be_refused = || {
         let deletions = &world.ledger.lock().deletions;
-        !matches!(change, Change::Erase(_)) && keys.iter().any(|it| deletions.may_be_erased(it.0))
+        !matches!(change, Change::Erase(_))
+            && keys
+                .iter()
+                .any(|(tenant, _)| deletions.may_be_erased(tenant))
     };
     let (path, body) = api::change(change);
-    let reply = match request(node, &path, body.map(|it| it.to_string())).await {
+    let reply = match request(node, &path, body.map(|json| json.to_string())).await {
         None => Reply::Failed("no answer".to_owned()),
         Some((status, json)) => {
             if api::is_rejection(&json) {

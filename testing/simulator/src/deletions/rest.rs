@@ -34,7 +34,9 @@ pub(crate) async fn takes_back(cluster: &SimCluster, faces: usize) -> Result<(),
     let hashes: BTreeSet<_> = {
         let deletions = &mut cluster.world.ledger.lock().deletions;
         deletions.declare(&tenant(0));
-        let hidden = deletions.possible().filter(|it| erased.contains(it.0));
+        let hidden = deletions
+            .possible()
+            .filter(|&(tenant, ..)| erased.contains(tenant));
         // Other tenants have the id 0 too.
         BTreeSet::from_iter(hidden.filter_map(|(_, key, _)| match key {
             Key::Id(id @ 1..) | Key::Void(id) => Some(ItemHash::of_id(&id.to_string()).0),
@@ -76,7 +78,7 @@ pub(crate) async fn takes_back(cluster: &SimCluster, faces: usize) -> Result<(),
 fn has_any(bytes: &[u8], hashes: &BTreeSet<[u8; ITEM_HASH_BYTES]>) -> bool {
     let pair = |bytes: &[u8]| usize::from(u16::from_le_bytes([bytes[0], bytes[1]]));
     let mut begins_one = vec![false; 1 << 16];
-    hashes.iter().for_each(|it| begins_one[pair(it)] = true);
+    hashes.iter().for_each(|hash| begins_one[pair(hash)] = true);
     let mut places = bytes.windows(ITEM_HASH_BYTES);
-    places.any(|it| begins_one[pair(it)] && hashes.contains(it))
+    places.any(|window| begins_one[pair(window)] && hashes.contains(window))
 }

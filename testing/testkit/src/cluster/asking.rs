@@ -111,8 +111,12 @@ impl Cluster {
         let all = items * self.setup.replicas.expect("partitions");
         wait::until(&format!("replicas with {all} items"), async || {
             let replicas = self.counters(0).await?;
-            let complete = replicas.values().filter(|it| it["state"] == "complete");
-            let held: u64 = complete.filter_map(|it| it["items"].as_u64()).sum();
+            let complete = replicas
+                .values()
+                .filter(|replica| replica["state"] == "complete");
+            let held: u64 = complete
+                .filter_map(|replica| replica["items"].as_u64())
+                .sum();
             if held == all {
                 Ok(replicas)
             } else {

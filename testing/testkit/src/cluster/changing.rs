@@ -60,7 +60,10 @@ impl Cluster {
     /// Stops a node as an operator does, and starts it with another flag in place of one, or with
     /// none.
     pub fn replace_flag(&mut self, name: &str, flag: &str, by: &[&OsStr]) {
-        let (_, member) = self.members().find(|(it, _)| it == name).expect("a node");
+        let (_, member) = self
+            .members()
+            .find(|(member_name, _)| member_name == name)
+            .expect("a node");
         let args = member.process.command.get_args();
         let mut args: Vec<OsString> = args.map(OsStr::to_owned).collect();
         let at = args.iter().position(|arg| arg == flag).expect("the flag");

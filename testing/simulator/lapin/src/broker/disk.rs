@@ -10,17 +10,21 @@ impl Broker {
         let exchanges = self.exchanges.iter().filter(|(_, (durable, _))| *durable);
         let mut disk = Self {
             exchanges: exchanges
-                .map(|(name, it)| (name.clone(), it.clone()))
+                .map(|(name, exchange)| (name.clone(), exchange.clone()))
                 .collect(),
             last_number: self.last_number,
             ..Self::default()
         };
-        for (name, queue) in self.queues.iter().filter(|(_, it)| it.kind.is_durable) {
+        for (name, queue) in self
+            .queues
+            .iter()
+            .filter(|(_, queue)| queue.kind.is_durable)
+        {
             let mut messages: Vec<Message> = queue.ready.iter().cloned().collect();
             let unacknowledged = self
                 .channels
                 .values()
-                .flat_map(|it| it.unacknowledged.values());
+                .flat_map(|channel| channel.unacknowledged.values());
             let own = unacknowledged.filter(|(of, life, _)| of == name && *life == queue.life);
             let taken = own.map(|(_, _, message)| message);
             messages.extend(taken.chain(queue.unsettled()).map(|message| Message {

@@ -73,9 +73,12 @@ impl Broker {
     /// Whether a queue still holds up one of these messages.
     pub(crate) fn holds_up(&self, unconfirmed: &[Unconfirmed]) -> bool {
         unconfirmed.iter().any(|(name, number)| {
-            let outage = self.queues.get(name).and_then(|it| it.outage.as_ref());
+            let outage = self
+                .queues
+                .get(name)
+                .and_then(|queue| queue.outage.as_ref());
             let mut held_up = outage.into_iter().flat_map(|outage| &outage.held_up);
-            held_up.any(|entry| matches!(entry, HeldUp::Message(_, it) if it.number == *number))
+            held_up.any(|entry| matches!(entry, HeldUp::Message(_, held) if held.number == *number))
         })
     }
 

@@ -98,14 +98,17 @@ impl Broker {
 
     /// Ends a connection with its channels and its exclusive queues.
     pub(crate) fn close_connection(&mut self, id: ConnectionId) {
-        let own = self.channels.iter().filter(|(_, it)| it.connection == id);
+        let own = self
+            .channels
+            .iter()
+            .filter(|(_, channel)| channel.connection == id);
         for channel in own.map(|(channel, _)| *channel).collect::<Vec<_>>() {
             self.close_channel(channel);
         }
         let own = self
             .queues
             .iter()
-            .filter(|(_, it)| it.kind.owner == Some(id));
+            .filter(|(_, queue)| queue.kind.owner == Some(id));
         for name in own.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
             self.remove_queue(&name);
         }
@@ -184,7 +187,11 @@ impl Broker {
         if kind.is_some_and(|kind| kind.is_quorum != queue.kind.is_quorum) {
             return Err(Refusal::other_type(name, queue.kind.is_quorum));
         }
-        if queue.outage.as_ref().is_some_and(|it| !it.has_leader) {
+        if queue
+            .outage
+            .as_ref()
+            .is_some_and(|outage| !outage.has_leader)
+        {
             return Ok((0, 0));
         }
         Ok((queue.ready.len() as u32, queue.consumers.len() as u32))
@@ -203,7 +210,10 @@ impl Broker {
 
     /// Deletes a queue, if it exists. Returns the number of its ready messages.
     pub(crate) fn delete_queue(&mut self, name: &str) -> u32 {
-        let ready = self.queues.get(name).map_or(0, |it| it.ready.len() as u32);
+        let ready = self
+            .queues
+            .get(name)
+            .map_or(0, |queue| queue.ready.len() as u32);
         self.remove_queue(name);
         ready
     }
@@ -281,7 +291,10 @@ impl Broker {
 
     /// Takes the first ready message of a queue.
     pub(crate) fn get(&mut self, id: ChannelId, name: &str) -> Result<Option<Taken>, Refusal> {
-        let connection = self.channels.get(&id).map_or(0, |it| it.connection);
+        let connection = self
+            .channels
+            .get(&id)
+            .map_or(0, |channel| channel.connection);
         let queue = self.accessible(connection, name)?;
         let (life, message) = (queue.life, queue.ready.pop_front());
         Ok(message.and_then(|message| self.take(id, name, life, message, true)))
@@ -317,7 +330,10 @@ impl Broker {
         is_acknowledged: bool,
         inbox: UnboundedSender<Pushed>,
     ) -> Result<(), Refusal> {
-        let connection = self.channels.get(&id).map_or(0, |it| it.connection);
+        let connection = self
+            .channels
+            .get(&id)
+            .map_or(0, |channel| channel.connection);
         let queue = self.accessible(connection, name)?;
         queue.consumers.push(Subscription {
             channel: id,
@@ -345,7 +361,7 @@ impl Broker {
     }
 
     fn next_consumer(&self, name: &str) -> Option<(ChannelId, bool, UnboundedSender<Pushed>)> {
-        let can_deliver = |it: &&Queue| !it.ready.is_empty() && it.outage.is_none();
+        let can_deliver = |queue: &&Queue| !queue.ready.is_empty() && queue.outage.is_none();
         let queue = self.queues.get(name).filter(can_deliver)?;
         let first = queue.kind.has_single_consumer.then_some(1);
         let candidates = queue.consumers.iter().take(first.unwrap_or(usize::MAX));

@@ -19,7 +19,7 @@ impl Broker {
     ) -> Vec<Arc<Content>> {
         let first = if is_multiple { 0 } else { tag };
         let channel = self.channels.get(&id).into_iter();
-        let messages = channel.flat_map(|it| it.unacknowledged.range(first..=tag));
+        let messages = channel.flat_map(|channel| channel.unacknowledged.range(first..=tag));
         messages
             .map(|(_, (.., message))| Arc::clone(&message.content))
             .collect()
@@ -45,7 +45,10 @@ impl Broker {
         }
         let mut names = BTreeSet::new();
         for (name, life, message) in settled.into_values() {
-            let queue = self.queues.get_mut(&name).filter(|it| it.life == life);
+            let queue = self
+                .queues
+                .get_mut(&name)
+                .filter(|queue| queue.life == life);
             match queue {
                 Some(Queue {
                     outage: Some(outage),
