@@ -153,7 +153,7 @@ pub fn check(workspace: &Workspace, how: &How) -> Result<(), String> {
 /// Runs the chosen stages until one fails, and prints how long each took, and what was skipped.
 fn run(workspace: &Workspace, how: &How, chooses: impl Fn(&Stage) -> bool) -> Result<(), String> {
     let stages = Vec::from_iter(STAGES.into_iter().filter(chooses));
-    let mut needed = Vec::from_iter(stages.iter().flat_map(|it| it.2.split_whitespace()));
+    let mut needed = Vec::from_iter(stages.iter().flat_map(|stage| stage.2.split_whitespace()));
     needed.extend((how.broker == "4").then_some("rabbitmq-4"));
     tools::prepare(workspace, &["cc"], how.install)?;
     let missing = Missing::find(workspace, &needed, how.install)?;
@@ -276,7 +276,7 @@ mod tests {
     fn stages_and_their_scripts_are_the_same() {
         let lines = include_str!("../stages.sh").lines();
         let defined = lines.filter_map(|line| Some(line.split_once("() {")?.0));
-        let mut defined = Vec::from_iter(defined.filter(|it| it.starts_with("stage_")));
+        let mut defined = Vec::from_iter(defined.filter(|function| function.starts_with("stage_")));
         let mut listed = STAGES.map(|(name, ..)| function(name));
         defined.sort_unstable();
         listed.sort_unstable();
@@ -289,7 +289,9 @@ mod tests {
         let matrices = Vec::from_iter(workflow.split("  stages:\n").skip(1));
         assert_eq!(matrices.len(), 2);
         for (matrix, is_weekly) in matrices.into_iter().zip([false, true]) {
-            let jobs = matrix.lines().map_while(|it| it.trim().strip_prefix("- "));
+            let jobs = matrix
+                .lines()
+                .map_while(|line| line.trim().strip_prefix("- "));
             let mut listed = Vec::from_iter(jobs.flat_map(|job| job.split(',')));
             let stages = STAGES
                 .iter()

@@ -58,8 +58,10 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
         let written = fs::write(workspace.root.join(SUMMARY), report::markdown(&all));
         written.map_err(|why| format!("can't write {SUMMARY}: {why}"))?;
     }
-    let alive = all.iter().filter(|it| !matches!(it.fate, Fate::Killed(_)));
-    let alive: Vec<&str> = alive.map(|it| it.mutant.name.as_str()).collect();
+    let alive = all
+        .iter()
+        .filter(|judged| !matches!(judged.fate, Fate::Killed(_)));
+    let alive: Vec<&str> = alive.map(|judged| judged.mutant.name.as_str()).collect();
     if alive.is_empty() {
         Ok(())
     } else {
@@ -167,7 +169,9 @@ impl Bench {
         // The builds of two mutants differ in a few functions.
         cargo.env("CARGO_INCREMENTAL", "1");
         // With ThinLTO, rustc reuses objects that then fail to link: "undefined hidden symbol".
-        cargo.envs(["DEV", "RELEASE"].map(|it| (format!("CARGO_PROFILE_{it}_LTO"), "off")));
+        cargo.envs(
+            ["DEV", "RELEASE"].map(|profile| (format!("CARGO_PROFILE_{profile}_LTO"), "off")),
+        );
         // Shrinking a failed case can take minutes, and only the failure counts.
         cargo.env("PROPTEST_MAX_SHRINK_ITERS", "0");
         match killer {

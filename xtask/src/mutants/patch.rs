@@ -62,12 +62,18 @@ pub fn read(root: &Path, names: &[String]) -> Result<Vec<Mutant>, String> {
     }
     if let Some(missing) = names
         .iter()
-        .find(|name| mutants.iter().all(|it| it.name != **name))
+        .find(|name| mutants.iter().all(|mutant| mutant.name != **name))
     {
         return Err(format!("there is no {DIRECTORY}/{missing}.patch"));
     }
     let is_simulated = |mutant: &Mutant| matches!(mutant.killer, Killer::Simulator(..));
-    mutants.sort_by_cached_key(|it| (is_simulated(it), it.files.clone(), it.name.clone()));
+    mutants.sort_by_cached_key(|mutant| {
+        (
+            is_simulated(mutant),
+            mutant.files.clone(),
+            mutant.name.clone(),
+        )
+    });
     Ok(mutants)
 }
 

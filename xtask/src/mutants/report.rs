@@ -74,12 +74,12 @@ pub fn tell(judged: &Judged) -> String {
 pub fn markdown(judged: &[Judged]) -> String {
     let alive = judged
         .iter()
-        .filter(|it| !matches!(it.fate, Fate::Killed(_)));
-    let lines = alive.map(|it| {
-        let (name, fault) = (&it.mutant.name, &it.mutant.fault);
+        .filter(|judged| !matches!(judged.fate, Fate::Killed(_)));
+    let lines = alive.map(|survivor| {
+        let (name, fault) = (&survivor.mutant.name, &survivor.mutant.fault);
         format!(
             "\n- [{name}](../../testing/mutants/{name}.patch): {fault} It is {}.\n",
-            tell(it)
+            tell(survivor)
         )
     });
     let lines = Vec::from_iter(lines);
