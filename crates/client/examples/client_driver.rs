@@ -33,12 +33,12 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 async fn why(client: &Client, call: &Value) -> Value {
     let read = call.as_array().into_iter().flatten().skip(1).cloned();
     let refusal = run(client, &read.collect()).await.err();
-    refusal.map_or(Value::Null, |it| it["why"].clone())
+    refusal.map_or(Value::Null, |error| error["why"].clone())
 }
 
 fn open(urls: &Value, given: &Value) -> Result<Client, ClientError> {
     let default = Options::default();
-    let size = |name: &str, or| given[name].as_u64().map_or(or, |it| it as usize);
+    let size = |name: &str, or| given[name].as_u64().map_or(or, |number| number as usize);
     let time = |name: &str, or| given[name].as_f64().map_or(or, Duration::from_secs_f64);
     let options = Options {
         key: given["key"].as_str().map(str::to_owned),
@@ -72,7 +72,7 @@ async fn run(client: &Client, call: &Value) -> Result<Value, Value> {
         "add" => {
             let time = call[3]
                 .as_u64()
-                .map(|it| SystemTime::UNIX_EPOCH + Duration::from_secs(it));
+                .map(|seconds| SystemTime::UNIX_EPOCH + Duration::from_secs(seconds));
             let added = client.add_item(Item::new(tenant, text, time)).await;
             added.map_err(undelivered)?.into()
         }
@@ -177,11 +177,13 @@ fn fields(object: &Value) -> impl Iterator<Item = (String, String)> {
         .as_object()
         .into_iter()
         .flatten()
-        .filter(|it| !it.1.is_null());
-    present.map(|(name, it)| {
+        .filter(|(_, value)| !value.is_null());
+    present.map(|(name, value)| {
         (
             name.clone(),
-            it.as_str().map_or_else(|| it.to_string(), str::to_owned),
+            value
+                .as_str()
+                .map_or_else(|| value.to_string(), str::to_owned),
         )
     })
 }
@@ -192,7 +194,7 @@ fn reading(given: &Value) -> Reading {
     reading.values.extend(fields(&given["values"]));
     reading.dimensions.extend(fields(&given["dimensions"]));
     let since = given["time"].as_u64().map(Duration::from_millis);
-    reading.time = since.map(|it| SystemTime::UNIX_EPOCH + it);
+    reading.time = since.map(|since| SystemTime::UNIX_EPOCH + since);
     reading.revision(text("revision").parse().unwrap_or(0))
 }
 
@@ -201,7 +203,7 @@ fn meter(given: &Value) -> MeterRequest {
     let filters = given["where"].as_object().into_iter().flatten();
     let filters = filters.flat_map(|(name, any)| {
         let any = any.as_array().into_iter().flatten();
-        any.map(move |it| (name.clone(), it.as_str().unwrap_or_default().to_owned()))
+        any.map(move |value| (name.clone(), value.as_str().unwrap_or_default().to_owned()))
     });
     MeterRequest {
         meter: text("meter").unwrap_or_default(),
@@ -244,9 +246,13 @@ async fn all<T: Serialize>(mut pages: Pages<T>) -> Result<Value, Value> {
 
 fn undelivered(error: DeliveryError) -> Value {
     let failures = error.failures().iter();
-    let failures = failures.map(|it| match &it.reading {
-        Some(reading) => json!([it.item.id, it.error.is_retryable(), reading.values]),
-        None => json!([it.item.id, it.error.is_retryable()]),
+    let failures = failures.map(|failure| match &failure.reading {
+        Some(reading) => json!([
+            failure.item.id,
+            failure.error.is_retryable(),
+            reading.values
+        ]),
+        None => json!([failure.item.id, failure.error.is_retryable()]),
     });
     json!({"undelivered": failures.collect::<Value>()})
 }

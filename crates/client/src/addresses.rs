@@ -24,10 +24,11 @@ struct State {
 impl State {
     /// Puts the address first that is to be tried first.
     fn order(&mut self, all: &mut [SocketAddr]) {
-        if let Some(preferred) = self.preferred.filter(|it| all.contains(it)) {
+        if let Some(preferred) = self.preferred.filter(|address| all.contains(address)) {
             // A name server may shuffle them.
             all.sort_unstable();
-            let at = all.partition_point(|it| *it < preferred) + usize::from(self.has_failed);
+            let at =
+                all.partition_point(|address| *address < preferred) + usize::from(self.has_failed);
             all.rotate_left(at);
         }
         (self.preferred, self.has_failed) = (all.first().copied(), false);

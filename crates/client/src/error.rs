@@ -235,7 +235,9 @@ pub(super) fn refusal(status: u16, reason: &str, headers: &HeaderMap, body: &[u8
             retry_after: retry_after(headers, SystemTime::now()),
         };
     }
-    let is_ours = problem.kind.is_some_and(|it| it.starts_with(TYPE_PREFIX));
+    let is_ours = problem
+        .kind
+        .is_some_and(|kind| kind.starts_with(TYPE_PREFIX));
     if !is_ours && !TOO_LARGE.contains(&status) {
         detail += FOREIGN;
         if status == 401 && asks_for_password(headers) {

@@ -157,7 +157,7 @@ impl PublicClient {
         let route = Route::meters(tenant)?;
         let request = self.http.get(endpoint(&self.base, &route.target)?);
         let asked = self.ask::<Meters>(request).await;
-        Ok(asked.map_err(|it| explain(&route.target, it))?.meters)
+        Ok(asked.map_err(|error| explain(&route.target, error))?.meters)
     }
 
     /// Returns the first page of a meter, or that of a `cursor`. Give each page the same `to`: its
@@ -200,7 +200,7 @@ impl PublicClient {
         let (target, query) = request.target(tenants, of, cursor)?;
         let get = self.http.get(endpoint(&self.base, &target)?).query(&query);
         let asked = self.ask(get.timeout(USAGE_TIMEOUT)).await;
-        let answer: Value = asked.map_err(|it| explain(&target, it))?;
+        let answer: Value = asked.map_err(|error| explain(&target, error))?;
         request.page(tenants, cursor, &answer)
     }
 }
@@ -208,7 +208,11 @@ impl PublicClient {
 impl MeterRequest {
     /// Ends the period where a page ends it, unless it has an end.
     pub fn keep_period_of(&mut self, page: &MeterPage) {
-        if let Some(last) = page.tenants.first().and_then(|it| it.buckets.last()) {
+        if let Some(last) = page
+            .tenants
+            .first()
+            .and_then(|tenant| tenant.buckets.last())
+        {
             self.period.to.get_or_insert_with(|| last.to.clone());
         }
     }
@@ -228,13 +232,13 @@ impl MeterRequest {
         query.extend(of.map(|name| ("of", name.to_owned())));
         query.extend((!self.by.is_empty()).then(|| ("by", self.by.join(","))));
         query.extend(where_params(&self.filters));
-        query.extend(cursor.map(|it| ("cursor", it.to_owned())));
+        query.extend(cursor.map(|cursor| ("cursor", cursor.to_owned())));
         query.push(("limit", self.limit.unwrap_or(PAGE_LIMIT_MAX).to_string()));
         let route = match tenants {
             MeterTenants::One(tenant) => Route::meter(tenant, &self.meter)?,
             MeterTenants::All { prefix, at_least } => {
                 query.push(("prefix", prefix.clone()));
-                query.extend(at_least.clone().map(|it| ("at_least", it)));
+                query.extend(at_least.clone().map(|minimum| ("at_least", minimum)));
                 Route::meter_of_all(&self.meter)?
             }
         };
@@ -269,7 +273,7 @@ impl MeterRequest {
         let tenants = tenants.collect::<Result<_, _>>().map_err(malformed)?;
         Ok(MeterPage {
             tz: head.tz,
-            continued: (continued.map_err(malformed)?).map(|it| (it.tenant, it.groups)),
+            continued: (continued.map_err(malformed)?).map(|rest| (rest.tenant, rest.groups)),
             tenants,
             next_cursor: head.next_cursor,
             exact: head.exact,

@@ -79,7 +79,9 @@ impl PublicClient {
         body: Bytes,
         partial: bool,
     ) -> Result<PostOutcome, ClientError> {
-        self.try_post(body, partial).await.map_err(|it| it.error)
+        self.try_post(body, partial)
+            .await
+            .map_err(|failure| failure.error)
     }
 
     /// Posts as [`Self::post_ndjson`] does.
@@ -183,7 +185,7 @@ fn may_count(answer: &Answer) -> bool {
     let problem: serde_json::Value = serde_json::from_slice(&answer.body).unwrap_or_default();
     let kind = problem["type"]
         .as_str()
-        .and_then(|it| it.strip_prefix(TYPE_PREFIX));
+        .and_then(|uri| uri.strip_prefix(TYPE_PREFIX));
     match answer.status.as_u16() {
         300..500 => kind == Some("batch-too-large"),
         _ => !kind.is_some_and(|kind| REJECTIONS.contains(&kind)),

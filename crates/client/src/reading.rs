@@ -123,7 +123,7 @@ fn check_value(text: &str) -> Result<Decimal, DecimalError> {
 fn unix_ms<S: Serializer>(time: &Option<SystemTime>, serializer: S) -> Result<S::Ok, S::Error> {
     let since = time.and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
     let ms = since
-        .map(|it| it.as_millis())
-        .filter(|it| *it >= UNIX_MS_MIN);
+        .map(|since| since.as_millis())
+        .filter(|ms| *ms >= UNIX_MS_MIN);
     serializer.serialize_u128(ms.unwrap_or(0))
 }

@@ -121,7 +121,7 @@ impl ReadingsPage {
         let mut body = String::from_utf8(body).map_err(unexpected)?;
         // A proxy may have indented it. Inside strings, JSON has no line ends.
         if body.trim_end().contains('\n') {
-            body.retain(|it| !matches!(it, '\n' | '\r'));
+            body.retain(|character| !matches!(character, '\n' | '\r'));
         }
         let listed: Listed<&RawValue> = serde_json::from_str(&body).map_err(unexpected)?;
         listed.check(tenant, cursor)?;
@@ -187,9 +187,9 @@ impl ReadingsRequest {
             ("after", self.after.as_deref()),
             ("cursor", cursor),
         ] {
-            query.extend(value.map(|it| (name, it.to_owned())));
+            query.extend(value.map(|value| (name, value.to_owned())));
         }
-        query.extend(self.meters.iter().map(|it| ("meter", it.clone())));
+        query.extend(self.meters.iter().map(|meter| ("meter", meter.clone())));
         query.extend(where_params(&self.filters));
         Ok(query)
     }

@@ -50,7 +50,10 @@ impl Coordinators {
     /// Chooses the coordinator that is ready first, preferably the current one.
     fn choose(&mut self, now: Instant, except: &[usize]) -> (usize, Duration) {
         let wait = |node: &usize| match &self.pauses[*node] {
-            Some(it) => it.backoff.max(it.asked).saturating_sub(now - it.since),
+            Some(pause) => pause
+                .backoff
+                .max(pause.asked)
+                .saturating_sub(now - pause.since),
             None => Duration::ZERO,
         };
         let nodes = (self.current..self.pauses.len()).chain(0..self.current);
@@ -202,8 +205,8 @@ mod tests {
         assert!((BACKOFF_MIN / 2..BACKOFF_MIN).contains(&all[0]), "{all:?}");
         let longest = &all[6..all.len() - 1];
         let range = BACKOFF_MAX / 2..BACKOFF_MAX;
-        assert!(longest.iter().all(|it| range.contains(it)), "{all:?}");
-        assert!(longest.iter().any(|it| *it != longest[0]), "{all:?}");
+        assert!(longest.iter().all(|delay| range.contains(delay)), "{all:?}");
+        assert!(longest.iter().any(|delay| *delay != longest[0]), "{all:?}");
     }
 
     #[test]

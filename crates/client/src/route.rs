@@ -151,7 +151,8 @@ pub(super) fn explain(target: &str, mut error: ClientError) -> ClientError {
 /// Whether a name is still the same after a proxy has decoded its path, perhaps twice, and has
 /// normalized or trimmed it. The clients for Python and TypeScript have the same rule.
 fn survives_in_path(name: &str) -> bool {
-    let is_special = |it: char| it.is_ascii_control() || "/\\%?#;".contains(it);
+    let is_special =
+        |character: char| character.is_ascii_control() || "/\\%?#;".contains(character);
     !name.contains(is_special) && !name.starts_with(' ') && !name.ends_with([' ', '.'])
 }
 

@@ -85,9 +85,9 @@ pub struct UsagePageRequest {
 
 impl UsagePageRequest {
     fn added_to(&self, mut query: Query) -> Query {
-        query.extend(self.prefix.clone().map(|it| ("prefix", it)));
-        query.extend(self.cursor.clone().map(|it| ("cursor", it)));
-        query.extend(self.limit.map(|it| ("limit", it.to_string())));
+        query.extend(self.prefix.clone().map(|prefix| ("prefix", prefix)));
+        query.extend(self.cursor.clone().map(|cursor| ("cursor", cursor)));
+        query.extend(self.limit.map(|limit| ("limit", limit.to_string())));
         query
     }
 }

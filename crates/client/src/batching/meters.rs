@@ -123,7 +123,7 @@ impl Client {
     ///
     /// let (mut pages, mut invoices) = (client.meter_by_tenant("", None, &request), Vec::new());
     /// while let Some(page) = pages.next_page().await? {
-    ///     invoices.extend(page.into_iter().map(|it| (it.tenant, it.total.unwrap_or_default())));
+    ///     invoices.extend(page.into_iter().map(|row| (row.tenant, row.total.unwrap_or_default())));
     /// }
     /// assert_eq!(invoices, [("acme".into(), "820".into()), ("zeta".into(), "5".into())]);
     /// # Ok(()) }
@@ -224,7 +224,7 @@ impl MeterPages {
                 .target(&self.tenants, self.of.as_deref(), cursor)?;
             let answer = self.client.read(&target, query).await?;
             let page = self.request.page(&self.tenants, cursor, &answer)?;
-            page.check_after(self.open.as_ref().map(|it| it.tenant.as_str()))?;
+            page.check_after(self.open.as_ref().map(|open| open.tenant.as_str()))?;
             self.request.keep_period_of(&page);
             if self.cursor.is_none() {
                 self.warnings.clone_from(&page.warnings);

@@ -57,9 +57,9 @@ impl Client {
     pub async fn count(&self, tenant: &str) -> Result<u64, ReadError<u64>> {
         let route = Route::count(tenant)?;
         let count: Decode<u64> = if route.is_by_query {
-            |it| decode(&it["counts"][0]["count"])
+            |answer| decode(&answer["counts"][0]["count"])
         } else {
-            |it| decode(&it["count"])
+            |answer| decode(&answer["count"])
         };
         exact(&self.read(&route.target, Query::new()).await?, count)
     }
@@ -79,7 +79,10 @@ impl Client {
     async fn read_counts(&self, tenants: &[String]) -> Result<Vec<Count>, ReadError<Vec<Count>>> {
         let (mut counts, mut is_exact) = (Vec::new(), true);
         for some in requests(tenants) {
-            let query = some.iter().map(|it| ("tenant", it.clone())).collect();
+            let query = some
+                .iter()
+                .map(|tenant| ("tenant", tenant.clone()))
+                .collect();
             let answer = self.read("counts", query).await?;
             is_exact &= answer["exact"] == true;
             counts.extend(decode::<Vec<Count>>(&answer["counts"])?);
@@ -305,7 +308,9 @@ pub(super) async fn within<A, T>(
     call: impl Future<Output = Result<A, ReadError<T>>>,
 ) -> Result<A, ReadError<T>> {
     match deadline {
-        Some(it) => (tokio::time::timeout(it, call).await).unwrap_or(Err(ReadError::Deadline)),
+        Some(limit) => {
+            (tokio::time::timeout(limit, call).await).unwrap_or(Err(ReadError::Deadline))
+        }
         None => call.await,
     }
 }

@@ -40,7 +40,7 @@ impl Session {
     pub(super) fn record(&mut self, held: &Held, token: String, merged: Option<Vec<String>>) {
         let replaced = merged.as_ref().map_or(&[][..], |_| &held.0);
         let fresh = merged.unwrap_or_else(|| vec![token]);
-        let stays = |it: &String| !replaced.contains(it) && !fresh.contains(it);
+        let stays = |token: &String| !replaced.contains(token) && !fresh.contains(token);
         self.tokens.retain(stays);
         self.tokens.extend(fresh);
         if self.needs_strong || self.tokens.join(",").len() > TOKENS_CHARS_MAX {

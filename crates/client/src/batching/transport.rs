@@ -76,9 +76,9 @@ impl Transport {
             match node.ask(request).await {
                 Err(error) if !is_final(&error) => {
                     let after = retries.after(error);
-                    delay = after.map_err(|it| explain(path, without_remedy(it)))?;
+                    delay = after.map_err(|error| explain(path, without_remedy(error)))?;
                 }
-                outcome => return outcome.map_err(|it| explain(path, without_remedy(it))),
+                outcome => return outcome.map_err(|error| explain(path, without_remedy(error))),
             }
         }
     }

@@ -123,7 +123,10 @@ impl Entry {
     pub(super) fn failed(self, error: ClientError) -> Failure {
         let (item, reading) = match self {
             Self::Item(item) => (item, None),
-            Self::Reading(it) => (Item::new(&it.tenant, &it.id, it.time), Some(*it)),
+            Self::Reading(reading) => (
+                Item::new(&reading.tenant, &reading.id, reading.time),
+                Some(*reading),
+            ),
         };
         Failure {
             item,
