@@ -84,7 +84,12 @@ fn commit(journal: &File, pending: &mpsc::Receiver<Pending>) -> Result<()> {
     while let Ok(first) = pending.recv() {
         let batch = Vec::from_iter([first].into_iter().chain(pending.try_iter()));
         record.clear();
-        record.extend(batch.iter().flat_map(|it| it.key).flat_map(|it| it.0));
+        record.extend(
+            batch
+                .iter()
+                .flat_map(|post| post.key)
+                .flat_map(|hash| hash.0),
+        );
         journal.write_all_at(&record, written % JOURNAL_BYTES)?;
         journal.sync_data()?;
         written += record.len() as u64;
@@ -130,7 +135,7 @@ fn body(input: &[u8]) -> Result<Option<&[u8]>> {
         return Ok(None);
     };
     let mut headers = head.headers.iter();
-    let length = match headers.find(|it| it.name.eq_ignore_ascii_case("content-length")) {
+    let length = match headers.find(|header| header.name.eq_ignore_ascii_case("content-length")) {
         Some(header) => str::from_utf8(header.value)?.parse().context("a length")?,
         None => 0,
     };

@@ -142,7 +142,9 @@ impl Load<'_> {
         for first in (0..).step_by(options.items_per_request as usize) {
             let tenant = |number| below(mix(index << 40 | number), options.tenants);
             items.clear();
-            items.extend((first..first + options.items_per_request).map(|it| (tenant(it), it)));
+            items.extend(
+                (first..first + options.items_per_request).map(|number| (tenant(number), number)),
+            );
             items.sort_unstable();
             request.clear();
             let lines = adds(&mut request, id, &items, options.transaction);
@@ -154,10 +156,12 @@ impl Load<'_> {
                 break;
             }
             let mut new = 0;
-            connection.call(&request, lines, |it| new += it).await?;
+            connection
+                .call(&request, lines, |added| new += added)
+                .await?;
             if options.wait {
                 let mut copies = 0;
-                connection.call(&[], 1, |it| copies = it).await?;
+                connection.call(&[], 1, |reply| copies = reply).await?;
                 ensure!(copies >= 1, "no replica has the request");
             }
             let ended = Instant::now();
@@ -223,7 +227,7 @@ fn adds(
 fn uuid(run: u64, number: u64) -> String {
     let low = mix(number);
     let text = format!("{:016x}{low:016x}", mix(low ^ mix(run)));
-    let [a, b, c, d, e] = [0..8, 8..12, 13..16, 17..20, 20..32].map(|it| &text[it]);
+    let [a, b, c, d, e] = [0..8, 8..12, 13..16, 17..20, 20..32].map(|range| &text[range]);
     format!("{a}-{b}-4{c}-a{d}-{e}")
 }
 
@@ -285,7 +289,7 @@ impl Connection {
         // `WAITAOF` covers only what precedes the last write of its own connection.
         let request = format!("SET mark 1\r\nWAITAOF 1 {replicas} {CATCH_UP_LIMIT_MS}\r\n");
         let mut synced = Vec::new();
-        let take = |it| synced.push(it);
+        let take = |reply| synced.push(reply);
         self.call(request.as_bytes(), 4, take).await?;
         ensure!(
             synced == [1, replicas as u64],
@@ -325,7 +329,9 @@ mod tests {
         let items = [(1, 7), (1, 10), (3, 8)];
         let commands = "*4\r\n$4\r\nSADD\r\n$2\r\nt1\r\n$2\r\na7\r\n$3\r\na10\r\n\
                         *3\r\n$4\r\nSADD\r\n$2\r\nt3\r\n$2\r\na8\r\n";
-        let (mut out, id) = (Vec::new(), |out: &mut Vec<u8>, it| numbered(out, "a", it));
+        let (mut out, id) = (Vec::new(), |out: &mut Vec<u8>, number| {
+            numbered(out, "a", number)
+        });
         assert_eq!(adds(&mut out, id, &items, false), 2);
         assert_eq!(out, commands.as_bytes());
         out.clear();

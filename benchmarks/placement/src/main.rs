@@ -111,7 +111,12 @@ fn main() {
     for size in SIZES {
         for replicas in REPLICAS.into_iter().filter(|replicas| *replicas <= size) {
             let grown = grow(partitioning, size, replicas);
-            let loads = || grown.counters.iter().map(|it| grown.placement.load(it));
+            let loads = || {
+                grown
+                    .counters
+                    .iter()
+                    .map(|counter| grown.placement.load(counter))
+            };
             let (least, most) = (loads().min().unwrap_or(0), loads().max().unwrap_or(0));
             let (without_s, lost) = risks(&grown, replicas);
             let moved = grown.moved.map(|moved| format!("{:.1} %", 100.0 * moved));
