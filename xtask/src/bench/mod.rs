@@ -1,7 +1,7 @@
 //! `cargo xtask bench`: measures every claim about speed, side by side on the machine on which it
 //! runs.
 //!
-//! `plan.toml` has the works, the goals and the tables; `measure` does a work. `plan`, `results`,
+//! `plan.toml` has the works and the tables; `measure` does a work. `plan`, `results`,
 //! `report`, `tables` and `plot` are pure.
 //!
 //! Invariant: no started process outlives the command, and the figures that the manual compares
@@ -54,7 +54,7 @@ pub struct Options {
     /// Also the limits of the engine, up to a billion items
     #[arg(long)]
     billion: bool,
-    /// Measure only these rows of the goals
+    /// Measure only these rows, which docs/reports/RESULTS.md names above each table
     #[arg(long, value_name = "ROW,…", value_delimiter = ',')]
     rows: Vec<u8>,
     /// Replace the published figures of these rows

@@ -1,9 +1,9 @@
-//! The works, goals and tables of `plan.toml`.
+//! The works and tables of `plan.toml`.
 //!
 //! Invariant: within a round, all contenders of a work run once, one after the other, so that a
 //! slow phase of the machine does not affect only one of them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 
@@ -14,9 +14,6 @@ use crate::cluster::Size;
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Plan {
-    /// All goals.
-    #[serde(rename = "goal")]
-    pub goals: Vec<Goal>,
     /// All works, in the order in which they run.
     #[serde(rename = "work")]
     pub works: Vec<Work>,
@@ -54,20 +51,6 @@ impl Line {
     pub fn of(&self, key: &str) -> String {
         self.of.replace('*', key)
     }
-}
-
-/// A measured number, and its bound if it has one.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Goal {
-    pub row: u8,
-    pub what: String,
-    pub unit: String,
-    pub least: Option<f64>,
-    pub most: Option<f64>,
-    pub of: String,
-    pub to: Option<String>,
-    pub minus: Option<String>,
 }
 
 /// The same measurement of several contenders.
@@ -169,6 +152,11 @@ pub struct Run<'a> {
 }
 
 impl Work {
+    /// The values of `--rows` that select any of its contenders.
+    pub fn rows(&self) -> BTreeSet<u8> {
+        self.contenders.values().flatten().copied().collect()
+    }
+
     /// Its requests.
     pub fn load(&self) -> Load {
         Load {
@@ -248,7 +236,7 @@ impl Plan {
     /// # Errors
     /// There is no such row.
     pub fn runs(&self, rows: &[u8], scale: Scale) -> Result<Vec<Run<'_>>, String> {
-        let has = |row: &&u8| self.goals.iter().any(|goal| goal.row == **row);
+        let has = |row: &&u8| self.works.iter().any(|work| work.rows().contains(*row));
         if let Some(row) = rows.iter().find(|row| !has(row)) {
             return Err(format!("xtask/src/bench/plan.toml has no row {row}"));
         }
@@ -319,8 +307,6 @@ pub fn needed(runs: &[Run<'_>]) -> Vec<&'static str> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
 
     fn keys(plan: &Plan, rows: &[u8], scale: Scale) -> Vec<String> {
@@ -333,27 +319,11 @@ mod tests {
     }
 
     #[test]
-    fn every_row_has_works_and_goals_and_no_key_comes_twice() {
+    fn no_key_comes_twice_and_an_unknown_row_is_an_error() {
         let plan = Plan::read().expect("a plan");
-        let works = plan.works.iter();
-        let rows = works.flat_map(|work| work.contenders.values().flatten());
-        let of_goals: BTreeSet<u8> = plan.goals.iter().map(|goal| goal.row).collect();
-        assert_eq!(rows.copied().collect::<BTreeSet<u8>>(), of_goals);
         let keys = keys(&plan, &[], Scale::Billion);
         assert_eq!(keys.iter().collect::<BTreeSet<_>>().len(), keys.len());
         assert!(plan.runs(&[200], Scale::Full).is_err());
-    }
-
-    #[test]
-    fn every_goal_measures_what_it_compares() {
-        let plan = Plan::read().expect("a plan");
-        for goal in &plan.goals {
-            assert!(goal.least.is_none() || goal.most.is_none(), "{}", goal.what);
-            let keys = keys(&plan, &[goal.row], Scale::Headline);
-            for of in goal.to.iter().chain(&goal.minus).chain([&goal.of]) {
-                assert!(keys.contains(&key(of)), "{}: {of}", goal.what);
-            }
-        }
     }
 
     #[test]

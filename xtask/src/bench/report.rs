@@ -1,10 +1,9 @@
-//! `RESULTS.md`: the goals, and all numbers behind them.
+//! `RESULTS.md`: a table of measurements for each work.
 //!
-//! Invariant: it is pure; the same results give the same text. A goal is judged by the median of
-//! its rounds. A goal that was not measured is left out.
+//! Invariant: the same results give the same text. A work that was not measured is left out.
 
-use super::plan::{Goal, Plan};
-use super::results::{Results, difference, ratio, summary};
+use super::plan::{Plan, Work};
+use super::results::{Results, summary};
 
 /// The complete report.
 pub fn markdown(plan: &Plan, results: &Results) -> String {
@@ -23,20 +22,9 @@ pub fn markdown(plan: &Plan, results: &Results) -> String {
     for (name, value) in &results.machine {
         text += &format!("| {name} | {value} |\n");
     }
-    for (work, origin) in &results.updates {
-        text += &format!("\nThe work `{work}` is from a separate run: {origin}.\n");
-    }
-    text += "\n## Goals\n\nEach number is the median of the rounds, with the lowest and the \
-         highest value.\n\
-         Ratios are computed within a round.\n\
-         [profiles.md](../performance/profiles.md) explains what limits the results.\n\n\
-         | row | work | goal | measured | met |\n|---|---|---|---|---|\n";
-    text.extend(
-        plan.goals
-            .iter()
-            .filter_map(|goal| goal_line(goal, results)),
-    );
-    text += "\n## Measurements\n";
+    text += "\n## Measurements\n\n\
+         Each number is the median of the rounds, with the lowest and the highest value.\n\
+         [profiles.md](../performance/profiles.md) explains what limits the results.\n";
     for work in &plan.works {
         let prefix = format!("{}/", work.name);
         let mut keys: Vec<&str> = Vec::new();
@@ -45,55 +33,23 @@ pub fn markdown(plan: &Plan, results: &Results) -> String {
                 keys.push(&run.key);
             }
         }
-        // Values of an option are in the order of numbers.
+        // Contenders that are values of an option sort numerically.
         keys.sort_by_key(|key| (key[prefix.len()..].parse::<u64>().ok(), *key));
         if let Some(table) = table(results, &keys) {
-            text += &format!("\n### {}\n\n{table}", work.title);
+            text += &format!("\n### {}\n\n{}\n{table}", work.title, origin(work, results));
         }
     }
     text
 }
 
-fn goal_line(goal: &Goal, results: &Results) -> Option<String> {
-    let mut series = results.series(&goal.of);
-    if let Some(to) = &goal.to {
-        series = ratio(&series, &results.series(to));
+/// How to measure `work` again, and which run measured it if that was not the main run.
+fn origin(work: &Work, results: &Results) -> String {
+    let rows: Vec<String> = work.rows().iter().map(u8::to_string).collect();
+    let mut text = format!("Selected by `--rows {}`.\n", rows.join(","));
+    if let Some(run) = results.updates.get(&work.name) {
+        text += &format!("From a separate run: {run}.\n");
     }
-    if let Some(less) = &goal.minus {
-        series = difference(&series, &results.series(less));
-    }
-    let number = |value| number(value, &goal.unit);
-    let (bound, least) = match (goal.least, goal.most) {
-        (Some(least), _) => (format!("at least {}", number(least)), least),
-        (None, Some(most)) => (format!("at most {}", number(most)), f64::MIN),
-        (None, None) => (String::new(), f64::MIN),
-    };
-    let most = goal.most.unwrap_or(f64::MAX);
-    let scale = match goal.unit.as_str() {
-        "MB" => 1e-6,
-        "ms" => 1e-3,
-        _ => 1.0,
-    };
-    series.values_mut().for_each(|value| *value *= scale);
-    let measured = summary(&series)?;
-    let met = match (least..=most).contains(&measured.median) {
-        _ if bound.is_empty() => "",
-        true => "yes",
-        false => "**no**",
-    };
-    let (row, what, measured) = (goal.row, &goal.what, measured.written(number, number));
-    Some(format!(
-        "| {row} | {what} | {bound} | {measured} | {met} |\n"
-    ))
-}
-
-/// A number with its unit.
-fn number(value: f64, unit: &str) -> String {
-    match unit {
-        "×" | "s" => format!("{value:.2} {unit}"),
-        "B" | "ms" | "MB" => format!("{value:.1} {unit}"),
-        _ => format!("{} {unit}", grouped(value)),
-    }
+    text
 }
 
 /// A number with its digits in groups of three.
@@ -104,11 +60,13 @@ fn grouped(value: f64) -> String {
     groups.join(",")
 }
 
-/// The columns of measured numbers: heading, and fields of the result, of which one is there.
-const COLUMNS: [(&str, &[&str]); 57] = [
+/// Each column's heading and its candidate fields. A cell shows the first field that a result has.
+const COLUMNS: [(&str, &[&str]); 67] = [
     ("items/s", &["items_per_s"]),
     ("first tenth", &["part_items_per_s/0"]),
     ("last tenth", &["part_items_per_s/9"]),
+    ("items/s in month 1", &["month_1_items_per_s"]),
+    ("items/s in month 12", &["month_12_items_per_s"]),
     ("requests/s", &["requests_per_s"]),
     ("settled items/s", &["settled_items_per_s"]),
     ("p50 µs", &["latency_us/p50", "commit_us/p50"]),
@@ -134,6 +92,10 @@ const COLUMNS: [(&str, &[&str]); 57] = [
     ("during posts, µs", &["month_12_busy_us", "busy_us"]),
     ("by day and model, µs", &["grouped_us"]),
     ("invoice run, µs", &["month_12_invoice_us", "invoice_us"]),
+    ("largest tenant in month 1, µs", &["month_1_largest_us"]),
+    ("invoice run in month 1, µs", &["month_1_invoice_us"]),
+    ("a month's distinct ids, s", &["distinct_month_seconds"]),
+    ("the year's distinct ids, s", &["distinct_year_seconds"]),
     ("by model, µs", &["models_us"]),
     ("max, µs", &["max_us"]),
     ("one user, µs", &["user_us"]),
@@ -144,7 +106,11 @@ const COLUMNS: [(&str, &[&str]); 57] = [
     ("exported/s", &["exported_per_s"]),
     ("disk B for each reading", &["disk_bytes_per_reading"]),
     ("again, µs", &["again_us"]),
+    ("counts/s without voids", &["plain_counts_per_s"]),
+    ("counts/s with 1 % voided", &["voided_counts_per_s"]),
+    ("post, µs", &["post_us"]),
     ("erase, µs", &["erase_us"]),
+    ("purge, s", &["purge_seconds"]),
     ("all tenants, s", &["invoice_seconds"]),
     ("MB of scans", &["scan_bytes"]),
     ("resident MB", &["rss_max_bytes", "rss_bytes"]),
@@ -172,11 +138,11 @@ fn table(results: &Results, keys: &[&str]) -> Option<String> {
         fields.iter().find_map(of)
     };
     // Omits columns without values.
-    let says = |fields| {
+    let has_values = |fields| {
         keys.iter()
             .any(|key| cell(key, fields).is_some_and(|cell| cell.max > 0.0))
     };
-    let columns = COLUMNS.iter().filter(|(_, fields)| says(fields));
+    let columns = COLUMNS.iter().filter(|(_, fields)| has_values(fields));
     let columns: Vec<_> = columns.collect();
     columns.first()?;
     let heads: String = columns
@@ -223,17 +189,14 @@ mod tests {
     }
 
     #[test]
-    fn a_goal_is_judged_by_its_median() {
-        let line = "| 3 | single items, 64 connections, against the floor | at least 0.55 × | ";
-        let text = report([20_000.0, 30_000.0, 25_000.0]);
-        let missed = format!("{line}0.25 × (0.20 ×–0.30 ×) | **no** |");
-        assert!(text.contains(&missed), "{text}");
-        assert!(!text.contains("against Valkey"), "{text}");
-        let text = report([60_000.0, 40_000.0, 90_000.0]);
-        assert!(
-            text.contains(&format!("{line}0.60 × (0.40 ×–0.90 ×) | yes |")),
-            "{text}"
-        );
+    fn a_table_from_a_separate_run_says_so() {
+        let mut results = Results::default();
+        results.add("files/csv", 1, json!({"command_seconds": 1.0}));
+        results.updates.insert("files".into(), "later".into());
+        let text = markdown(&Plan::read().expect("a plan"), &results);
+        let origin = "Selected by `--rows 25`.\nFrom a separate run: later.\n\n| contender |";
+        assert!(text.contains(origin), "{text}");
+        assert_eq!(text.matches("###").count(), 1, "{text}");
     }
 
     #[test]

@@ -1,6 +1,6 @@
-//! The measurements, as stored in `results.json`, and their medians, spreads and ratios.
+//! The measurements, as stored in `results.json`, and their medians and spreads.
 //!
-//! Invariant: contenders are compared within a round, where the machine was the same for both.
+//! Invariant: all contenders of a work are from the same run, so that they can be compared.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -166,21 +166,6 @@ pub fn summary(series: &Series) -> Option<Summary> {
     })
 }
 
-/// The quotients of the rounds that both have.
-pub fn ratio(of: &Series, to: &Series) -> Series {
-    paired(of, to, |of, to| (to > 0.0).then(|| of / to))
-}
-
-/// The differences of the rounds that both have.
-pub fn difference(of: &Series, less: &Series) -> Series {
-    paired(of, less, |of, less| Some(of - less))
-}
-
-fn paired(one: &Series, other: &Series, combine: fn(f64, f64) -> Option<f64>) -> Series {
-    let pair = |(round, value): (&u32, &f64)| Some((*round, combine(*value, *other.get(round)?)?));
-    one.iter().filter_map(pair).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -228,14 +213,5 @@ mod tests {
         let even = summary(&series(&[4.0, 1.0, 2.0, 3.0])).expect("four");
         assert_eq!(even.median, 2.5);
         assert_eq!(summary(&series(&[])), None);
-    }
-
-    #[test]
-    fn ratios_pair_the_rounds() {
-        let of = Series::from([(1, 10.0), (2, 30.0), (3, 7.0)]);
-        let to = Series::from([(1, 5.0), (2, 10.0), (4, 1.0)]);
-        assert_eq!(ratio(&of, &to), Series::from([(1, 2.0), (2, 3.0)]));
-        assert_eq!(difference(&of, &to), Series::from([(1, 5.0), (2, 20.0)]));
-        assert!(ratio(&of, &series(&[0.0, 0.0])).is_empty());
     }
 }

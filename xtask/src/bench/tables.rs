@@ -155,8 +155,7 @@ mod tests {
     use crate::workspace::Workspace;
 
     fn plan() -> Plan {
-        let table = r#"goal = []
-            work = []
+        let table = r#"work = []
             [[table]]
             name = "t"
             head = "What"
