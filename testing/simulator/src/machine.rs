@@ -22,7 +22,7 @@ use headcount_log_amqp::{Announcement, Presence, Role};
 use headcount_model::{CounterName, Epoch, Partitioning, Restored};
 use headcount_runtime::supervisor::{Ended, Supervisor, Task};
 use headcount_store::disk::sim_disk::{Fault, SimDisk};
-use headcount_store::disk::{DiskOptions, DiskReader};
+use headcount_store::disk::{DiskOptions, DiskReader, DiskStore};
 use headcount_store::{Store, StoreReader, StoreShape};
 
 /// Memtables of 56 keys, and few live epochs, so that a run has flushes, compactions and cold
@@ -139,13 +139,8 @@ impl SimCluster {
         self.world.tell(format_args!("{name} starts"));
     }
 
-    /// Runs a counter's process on `disk`, as `client` at the broker.
-    pub(crate) fn run_counter(
-        self: &Arc<Self>,
-        name: &str,
-        disk: &SimDisk,
-        client: String,
-    ) -> Option<RunningCounter> {
+    /// Opens a counter's store and checks its counts. Only a rotten store may fail.
+    fn open_store(&self, name: &str, disk: &SimDisk) -> Option<DiskStore> {
         disk.repair();
         let store = disk.open(SHAPE, DISK);
         let store = store.map_err(|error| error.to_string()).and_then(|store| {
@@ -155,12 +150,22 @@ impl SimCluster {
         let store = store.inspect_err(|error| {
             if self.is_rotten(name) {
                 self.world
-                    .tell(format_args!("{name} does not start: {error}"))
+                    .tell(format_args!("{name} does not start: {error}"));
             } else {
-                self.world.violated(format_args!("{name}: {error}"))
+                self.world.violated(format_args!("{name}: {error}"));
             }
         });
-        let (store, counter_name) = (store.ok()?, CounterName::new(name)?);
+        store.ok()
+    }
+
+    /// Runs a counter's process on `disk`, as `client` at the broker.
+    pub(crate) fn run_counter(
+        self: &Arc<Self>,
+        name: &str,
+        disk: &SimDisk,
+        client: String,
+    ) -> Option<RunningCounter> {
+        let (store, counter_name) = (self.open_store(name, disk)?, CounterName::new(name)?);
         let (supervisor, reader) = (Supervisor::default(), store.reader());
         let number = self.world.random() as u64;
         let mut amqp = self.amqp(&client, &supervisor, vec![counter_name.clone()]);

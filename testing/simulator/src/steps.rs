@@ -192,6 +192,17 @@ impl SimCluster {
             return Ok(());
         };
         self.check_completion(&name, &process, matches!(step, Step::Publishes(_)))?;
+        self.check_against_store(node, name, &process, step)
+    }
+
+    /// Checks that a counter's committed state and its markers allow the step.
+    fn check_against_store(
+        &self,
+        node: &Node,
+        name: String,
+        process: &RunningCounter,
+        step: Step<'_>,
+    ) -> Result<(), String> {
         let committed = process.store.committed();
         let is_unmarked = || self.witnessed.lock().unmarked.contains(&name);
         match step {

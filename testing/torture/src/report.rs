@@ -29,14 +29,12 @@ fn seconds(ms: u64) -> String {
 }
 
 fn verdict(analysis: &Analysis) -> &'static str {
-    match analysis.holds() {
-        true => "Nothing was lost or doubled, and every exact answer was right.",
-        false if analysis.over_ms > 0 && !analysis.has_recovered() => {
-            "**No strong read was exact in time after the last fault.** See below for more."
-        }
-        false => {
-            "**A promise was broken, a process ended by itself, or the run did not reach its end.**"
-        }
+    if analysis.holds() {
+        "Nothing was lost or doubled, and every exact answer was right."
+    } else if analysis.over_ms > 0 && !analysis.has_recovered() {
+        "**No strong read was exact in time after the last fault.** See below for more."
+    } else {
+        "**A promise was broken, a process ended by itself, or the run did not reach its end.**"
     }
 }
 
