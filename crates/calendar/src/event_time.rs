@@ -84,7 +84,7 @@ fn parse_any_number(text: &str, decimals: i64) -> Result<i64, TimeError> {
     let number = unsigned.unwrap_or(text);
     let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, "0"));
-    let is_digits = |text: &str| !text.is_empty() && text.bytes().all(|it| it.is_ascii_digit());
+    let is_digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let exponent: i32 = exponent.parse().map_err(|_| TimeError::Form)?;
     if !is_digits(whole) || !is_digits(fraction) {
         return Err(TimeError::Form);
@@ -209,7 +209,7 @@ pub fn parse_instant_ms(
 
 /// The digits after the seconds of a [`Written`] time.
 pub(crate) fn fraction_of(text: &str) -> &str {
-    let start = text.bytes().position(|it| matches!(it, b'.' | b','));
+    let start = text.bytes().position(|byte| matches!(byte, b'.' | b','));
     let rest = start.map_or("", |at| &text[at + 1..]);
     &rest[..rest.bytes().take_while(u8::is_ascii_digit).count()]
 }
@@ -290,7 +290,11 @@ impl Rest<'_> {
 
     /// Skips at least one digit.
     fn skip_digits(&mut self) -> Result<(), TimeError> {
-        let count = self.0.iter().take_while(|it| it.is_ascii_digit()).count();
+        let count = self
+            .0
+            .iter()
+            .take_while(|byte| byte.is_ascii_digit())
+            .count();
         self.0 = &self.0[count..];
         (count > 0).then_some(()).ok_or(TimeError::Form)
     }
@@ -416,7 +420,8 @@ mod tests {
 
     #[test]
     fn an_instant_is_a_time_or_a_number() {
-        let read = |text| [Numbers::Plain, Numbers::Json].map(|it| parse_instant(text, it));
+        let read =
+            |text| [Numbers::Plain, Numbers::Json].map(|numbers| parse_instant(text, numbers));
         assert_eq!(read("2025-05-01T12:00Z"), [Ok(NOON); 2]);
         assert_eq!(read("1746100800.5"), [Ok(NOON); 2]);
         assert_eq!(read("2025-05-01"), [Err(TimeError::NoOffset); 2]);

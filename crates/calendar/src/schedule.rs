@@ -208,15 +208,17 @@ impl Schedule {
             None => Timestamp::from_second(present).unwrap_or(Timestamp::MAX),
         };
         if to <= from.instant {
-            let [from, to] = [from.instant, to].map(|it| written(it, zone));
+            let [from, to] = [from.instant, to].map(|instant| written(instant, zone));
             return Err(ScheduleError::Empty { from, to });
         }
         let inner = (1..).map_while(|count| asked.step?.after(from, count, zone));
-        let inner = inner.take_while(|it| *it < to).take(BUCKETS_MAX);
+        let inner = inner
+            .take_while(|boundary| *boundary < to)
+            .take(BUCKETS_MAX);
         let boundaries = Vec::from_iter([from.instant].into_iter().chain(inner).chain([to]));
-        let quarters = boundaries.iter().map(|it| match resolution {
-            Resolution::Quarter => quarter("a boundary", *it, zone),
-            Resolution::Millisecond => Ok(Quarter::nearest(it.as_second())),
+        let quarters = boundaries.iter().map(|boundary| match resolution {
+            Resolution::Quarter => quarter("a boundary", *boundary, zone),
+            Resolution::Millisecond => Ok(Quarter::nearest(boundary.as_second())),
         });
         let period = Period::new(quarters.collect::<Result<_, _>>()?);
         Ok(Self {
@@ -251,7 +253,7 @@ impl Schedule {
         let schedule = Self::new_at(resolution, Asked { zone, ..asked }, now)?;
         Ok(Self {
             zone: asked.zone.clone(),
-            warning: offset.and_then(|it| doubt(asked, it, &schedule.boundaries)),
+            warning: offset.and_then(|offset| doubt(asked, offset, &schedule.boundaries)),
             ..schedule
         })
     }
@@ -273,9 +275,9 @@ impl Schedule {
     /// that a reading can have.
     #[must_use]
     pub fn boundaries_ms(&self) -> Vec<u64> {
-        let ms = |it: &Timestamp| it.as_millisecond().max(0).cast_unsigned();
+        let ms = |boundary: &Timestamp| boundary.as_millisecond().max(0).cast_unsigned();
         let each = self.boundaries.iter().map(ms);
-        each.map(|it| it.min(Quarter::LAST.start_ms())).collect()
+        each.map(|ms| ms.min(Quarter::LAST.start_ms())).collect()
     }
 
     /// The [period](Self::period) after the earlier buckets that a window of so many steps needs.
@@ -307,7 +309,9 @@ impl Schedule {
     #[must_use]
     pub fn boundaries(&self) -> Vec<String> {
         let boundaries = self.boundaries.iter();
-        boundaries.map(|it| written(*it, &self.zone)).collect()
+        boundaries
+            .map(|boundary| written(*boundary, &self.zone))
+            .collect()
     }
 }
 
@@ -327,11 +331,12 @@ fn doubt(asked: Asked<'_>, offset: Offset, boundaries: &[Timestamp]) -> Option<&
         // Programs write the same instants in UTC, which says nothing about their zone.
         let differs = of_to
             .flatten()
-            .is_some_and(|it| it != offset && !it.is_zero());
+            .is_some_and(|end_offset| end_offset != offset && !end_offset.is_zero());
         return (has_calendar_steps && differs).then_some(TWO_OFFSETS);
     }
     // Every local midnight is on a quarter-hour.
-    let is_on_quarter = |it: &&Timestamp| it.as_millisecond() % (1_000 * QUARTER_SECONDS) == 0;
+    let is_on_quarter =
+        |boundary: &&Timestamp| boundary.as_millisecond() % (1_000 * QUARTER_SECONDS) == 0;
     let from = Offset::UTC.to_datetime(*boundaries.first().filter(is_on_quarter)?);
     let minutes = i32::from(from.hour()) * 60 + i32::from(from.minute());
     // Zones are from 11 hours west to 14 east, where it is the next day already.
@@ -362,10 +367,10 @@ fn moment(
     let late = |_| ScheduleError::Late(name);
     let of_instant = |instant| (instant, zone.to_datetime(instant));
     let ((instant, civil), fraction) = match Written::read(&with_plus(text)) {
-        Ok(it) => {
-            let whole = match it.offset {
-                Some(offset) => of_instant(offset.to_timestamp(it.civil).map_err(late)?),
-                None => (zone.to_timestamp(it.civil).map_err(late)?, it.civil),
+        Ok(time) => {
+            let whole = match time.offset {
+                Some(offset) => of_instant(offset.to_timestamp(time.civil).map_err(late)?),
+                None => (zone.to_timestamp(time.civil).map_err(late)?, time.civil),
             };
             (whole, fraction_of(text))
         }
@@ -382,7 +387,7 @@ fn moment(
             instant: instant.checked_add(fraction).map_err(late)?,
             civil: civil.checked_add(fraction).map_err(late)?,
         });
-    } else if fraction.contains(|it| !matches!(it, '0' | '.')) {
+    } else if fraction.contains(|character| !matches!(character, '0' | '.')) {
         return Err(off_quarter(name, text.to_owned(), instant, zone));
     }
     quarter(name, instant, zone).map(|_| Moment { instant, civil })
@@ -392,7 +397,7 @@ fn moment(
 fn with_plus(text: &str) -> String {
     match text.rsplit_once(' ') {
         Some((time, offset))
-            if time.contains(':') && offset.starts_with(|it: char| it.is_ascii_digit()) =>
+            if time.contains(':') && offset.starts_with(|first: char| first.is_ascii_digit()) =>
         {
             format!("{time}+{offset}")
         }
@@ -403,7 +408,9 @@ fn with_plus(text: &str) -> String {
 /// Reads a Unix time in digits, and its digits after the seconds. A number as short as a year or
 /// `20250501` is none.
 fn unix(text: &str) -> Option<(i64, &str)> {
-    let seconds = parse_unix(text).ok().filter(|it| *it >= 100_000_000)?;
+    let seconds = parse_unix(text)
+        .ok()
+        .filter(|seconds| *seconds >= 100_000_000)?;
     let finer = text.strip_prefix(&seconds.to_string())?;
     let is_digits = finer
         .bytes()

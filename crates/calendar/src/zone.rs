@@ -42,9 +42,11 @@ fn remedy(name: &str) -> String {
     // GMT-13 is not Etc/GMT-13.
     let mut cities = tz::db()
         .available()
-        .filter(|it| !it.as_str().starts_with("Etc/"));
-    let alike = cities.find(|it| city(it.as_str()) == wanted);
-    let example = alike.as_ref().map_or("Europe/Berlin", |it| it.as_str());
+        .filter(|known| !known.as_str().starts_with("Etc/"));
+    let alike = cities.find(|known| city(known.as_str()) == wanted);
+    let example = alike
+        .as_ref()
+        .map_or("Europe/Berlin", |known| known.as_str());
     format!("use an IANA name, such as {example} or UTC")
 }
 
@@ -52,7 +54,9 @@ fn remedy(name: &str) -> String {
 /// its plus into a space.
 fn hours_east(name: &str) -> Option<i8> {
     let name = name.to_ascii_uppercase();
-    let bare = ["GMT", "UTC"].iter().find_map(|it| name.strip_prefix(it));
+    let bare = ["GMT", "UTC"]
+        .iter()
+        .find_map(|prefix| name.strip_prefix(prefix));
     let (sign, digits) = match bare.unwrap_or(&name).split_at_checked(1)? {
         ("+" | " ", digits) => (1, digits),
         ("-", digits) => (-1, digits),
@@ -101,7 +105,9 @@ mod tests {
             ("+14", 14),
         ] {
             let error = zone(name).expect_err("no zone").to_string();
-            let suggested = error.split([' ', ':']).find(|it| it.starts_with("Etc/"));
+            let suggested = error
+                .split([' ', ':'])
+                .find(|word| word.starts_with("Etc/"));
             let offset = zone(suggested.expect(&error)).expect("a zone");
             let offset = offset.to_offset(jiff::Timestamp::UNIX_EPOCH);
             assert_eq!(offset.seconds(), hours * 3_600, "{error}");

@@ -33,7 +33,7 @@ fn error(from: &str, to: &str, step: &str, tz: &str) -> String {
 #[test]
 fn the_31st_survives_february_and_the_last_bucket_ends_at_to() {
     let days = boundaries("2025-01-31", "2025-04-15", "month", "UTC");
-    let days = Vec::from_iter(days.iter().map(|it| &it[..10]));
+    let days = Vec::from_iter(days.iter().map(|boundary| &boundary[..10]));
     assert_eq!(
         days,
         ["2025-01-31", "2025-02-28", "2025-03-31", "2025-04-15"]
@@ -88,8 +88,14 @@ fn a_window_begins_whole_steps_before_from() {
     };
     let starts = |asked, window| {
         let period = with(asked, window).expect("valid");
-        let start = |it: &Quarter| Timestamp::from_second(it.start_seconds()).expect("valid");
-        Vec::from_iter(period.boundaries().iter().map(|it| start(it).to_string()))
+        let start =
+            |quarter: &Quarter| Timestamp::from_second(quarter.start_seconds()).expect("valid");
+        Vec::from_iter(
+            period
+                .boundaries()
+                .iter()
+                .map(|quarter| start(quarter).to_string()),
+        )
     };
     assert_eq!(
         starts(["2025-03-31", "2025-04-02", "month", "Europe/Berlin"], 3),
@@ -101,7 +107,10 @@ fn a_window_begins_whole_steps_before_from() {
         ]
     );
     let years = ["2025-01-01", "2026-01-01", "year", "Pacific/Kiritimati"];
-    assert_eq!(with(years, 10_000).map(|it| it.buckets()), Ok(10_000));
+    assert_eq!(
+        with(years, 10_000).map(|period| period.buckets()),
+        Ok(10_000)
+    );
     assert_eq!(with(years, 10_001), Err(ScheduleError::WindowTooLong));
     let whole = ["2025-01-01", "2026-01-01", "", "UTC"];
     assert_eq!(with(whole, 1), Err(ScheduleError::WindowWithoutStep));
@@ -194,7 +203,8 @@ fn a_boundary_off_a_quarter_hour_is_refused_with_the_nearest_ones() {
 
 #[test]
 fn a_period_has_one_to_ten_thousand_buckets() {
-    let of = |to| schedule("2025-01-01", to, "15m", "UTC").map(|it| it.period().buckets());
+    let of =
+        |to| schedule("2025-01-01", to, "15m", "UTC").map(|schedule| schedule.period().buckets());
     assert_eq!(of("2025-04-15T04:00:00Z"), Ok(10_000));
     assert_eq!(of("2025-04-15T04:15:00Z"), Err(ScheduleError::TooMany));
     assert!(matches!(of("2025-01-01"), Err(ScheduleError::Empty { .. })));
