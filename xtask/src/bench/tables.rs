@@ -42,7 +42,9 @@ pub fn fill(page: &str, plan: &Plan, results: &Results) -> Result<String, String
 /// The machine and the versions of the contenders.
 fn machine(results: &Results) -> String {
     let facts = results.machine.iter();
-    let facts: Vec<String> = facts.map(|(name, it)| format!("{name} {it}")).collect();
+    let facts: Vec<String> = facts
+        .map(|(name, value)| format!("{name} {value}"))
+        .collect();
     format!("Measured with: {}.\n", facts.join(", "))
 }
 
@@ -61,7 +63,7 @@ pub fn markdown(table: &Table, results: &Results) -> String {
         for (_, key) in &table.columns {
             let of = line.of(key);
             let found = summary(&results.series(&of));
-            cells.push(found.map_or_else(String::new, |it| cell(&of, it, table.spread)));
+            cells.push(found.map_or_else(String::new, |found| cell(&of, found, table.spread)));
         }
         if cells[1..].iter().all(String::is_empty) {
             continue;
@@ -172,7 +174,7 @@ mod tests {
 
     #[test]
     fn a_short_time_keeps_its_digits() {
-        let written = [0.0011, 0.042, 0.49].map(|it| figure("w/we new_seconds", it));
+        let written = [0.0011, 0.042, 0.49].map(|seconds| figure("w/we new_seconds", seconds));
         assert_eq!(written, ["1.1 ms", "42 ms", "0.49 s"]);
     }
 
