@@ -126,7 +126,7 @@ impl ClusterSecret {
     pub fn is(&self, given: &[u8]) -> bool {
         let given = blake3::hash(given);
         let secrets = self.0.secrets.read();
-        let compared = secrets.accepted.iter().map(|it| it.hash == given);
+        let compared = secrets.accepted.iter().map(|secret| secret.hash == given);
         compared.fold(false, |any, is_same| any | is_same)
     }
 
@@ -140,7 +140,7 @@ impl ClusterSecret {
     #[must_use]
     pub fn key(&self) -> MacKey {
         let secrets = self.0.secrets.read();
-        let key = secrets.accepted.first().map(|it| it.key);
+        let key = secrets.accepted.first().map(|secret| secret.key);
         // There is always one: `new` accepts no empty text.
         key.unwrap_or_else(|| MacKey::of(&secrets.sent))
     }
@@ -149,7 +149,7 @@ impl ClusterSecret {
     #[must_use]
     pub fn key_by(&self, is_signed: impl Fn(&MacKey) -> bool) -> Option<MacKey> {
         let secrets = self.0.secrets.read();
-        let mut keys = secrets.accepted.iter().map(|it| it.key);
+        let mut keys = secrets.accepted.iter().map(|secret| secret.key);
         keys.find(is_signed)
     }
 
@@ -165,7 +165,8 @@ impl ClusterSecret {
     pub fn names(&self, scope: &str) -> SecretNames {
         let secrets = self.0.secrets.read();
         let retired = self.0.retired.lock();
-        let names = |secrets: &[Accepted]| secrets.iter().map(|it| it.name(scope)).collect();
+        let names =
+            |secrets: &[Accepted]| secrets.iter().map(|secret| secret.name(scope)).collect();
         SecretNames {
             accepted: names(&secrets.accepted),
             retired: names(&retired),
@@ -200,7 +201,8 @@ impl ClusterSecret {
     pub fn overlaps(&self, other: &Self) -> bool {
         let other = other.0.secrets.read().clone();
         let own = self.0.secrets.read();
-        let is_there = |it: &Accepted| other.accepted.iter().any(|other| other.hash == it.hash);
+        let is_there =
+            |secret: &Accepted| other.accepted.iter().any(|other| other.hash == secret.hash);
         own.accepted.iter().any(is_there)
     }
 
@@ -212,7 +214,7 @@ impl ClusterSecret {
         let is_another = *secrets != next;
         let mut retired = self.0.retired.lock();
         retired.extend(secrets.accepted.drain(..));
-        retired.retain(|it| !next.accepted.contains(it));
+        retired.retain(|secret| !next.accepted.contains(secret));
         *secrets = next;
         is_another
     }
