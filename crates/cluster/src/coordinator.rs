@@ -170,7 +170,11 @@ fn join(
 
 /// Adds to an announcement the counters whose queues receive every batch, and the names in use.
 fn with_log(mut own: Announcement, status: Option<&LogStatus>) -> Announcement {
-    own.reaches = Some(status.map(|it| texts(&it.reached)).unwrap_or_default());
+    own.reaches = Some(
+        status
+            .map(|status| texts(&status.reached))
+            .unwrap_or_default(),
+    );
     if let Some(named) = status.and_then(|status| status.named.as_ref()) {
         (own.named, own.former) = (texts(&named.counters), texts(&named.former));
     }

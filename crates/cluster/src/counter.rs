@@ -130,7 +130,8 @@ impl<S: Store> CounterNode<S> {
     pub fn backups(&self, copy: CopyFiles) -> Backups<S::Reader> {
         let backups = Backups::new(self.counter.clone(), self.control.clone(), copy);
         let nodes = self.presence.nodes();
-        let distrust = move |it: &str| amqp::may_be_bypassed(&nodes.borrow(), it, Instant::now());
+        let distrust =
+            move |name: &str| amqp::may_be_bypassed(&nodes.borrow(), name, Instant::now());
         backups
             .in_cluster(Arc::clone(&self.pass_barriers), Arc::clone(&self.peers))
             .distrusting(Arc::new(distrust))
@@ -156,7 +157,7 @@ fn announce(
         let status = store_status();
         let services = origin
             .iter()
-            .map(|it| ServiceClaim::of(&it.borrow(), status))
+            .map(|origin| ServiceClaim::of(&origin.borrow(), status))
             .collect();
         let state = reader.committed();
         Announcement {
@@ -180,7 +181,8 @@ fn learn_service(
         let (Some(origin), status) = (&origin, store_status()) else {
             return;
         };
-        let admitted = amqp::claims(nodes).filter(|it| !it.arriving && it.service.name().is_some());
+        let admitted =
+            amqp::claims(nodes).filter(|claim| !claim.arriving && claim.service.name().is_some());
         if let Some(oldest) = admitted.min_by_key(|claim| claim.service.name()) {
             origin.send_if_modified(|own| {
                 !ServiceClaim::of(own, status).arriving && own.service.learn(&oldest.service)

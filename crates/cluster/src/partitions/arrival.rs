@@ -128,7 +128,7 @@ impl Arrivals {
     async fn judge(&self, stores: &[Arriving]) -> Result<MergeHarm, String> {
         let (mut heard, mut harm) = (Heard::new(), MergeHarm::default());
         let mut judged = ErasedTenants::default();
-        self.survey(&mut heard, stores.iter().map(|it| it.part).collect())
+        self.survey(&mut heard, stores.iter().map(|store| store.part).collect())
             .await?;
         for store in stores {
             let Some(mut witnesses) = self.witnesses(store, &heard, store.part)? else {
@@ -210,15 +210,23 @@ impl Arrivals {
     /// Adds the counters of those partitions that were not heard yet.
     async fn survey(&self, heard: &mut Heard, mut numbers: Vec<usize>) -> Result<(), String> {
         let parts = Arc::clone(&self.parts.borrow());
-        let newest = self.waiting.lock().iter().map(|it| it.taken_at_ms).max();
+        let newest = self
+            .waiting
+            .lock()
+            .iter()
+            .map(|store| store.taken_at_ms)
+            .max();
         numbers.retain(|number| !heard.contains_key(number));
         for numbers in numbers.chunks(SURVEYS_MAX) {
-            let each = numbers.iter().map(|it| parts[*it].amqp_of_all(&self.amqp));
+            let each = numbers
+                .iter()
+                .map(|number| parts[*number].amqp_of_all(&self.amqp));
             let surveys = join_all(Vec::from_iter(each.map(survey_counters))).await;
             for (number, counters) in numbers.iter().zip(surveys) {
                 let counters = counters.map_err(|why| why.to_string())?;
                 // Of two that arrive together, the older one is judged against the newer.
-                let is_first = |it: &&Arc<Announcement>| it.is_arriving() && backup_ms(it) > newest;
+                let is_first =
+                    |node: &&Arc<Announcement>| node.is_arriving() && backup_ms(node) > newest;
                 if let Some(first) = counters.iter().find(is_first) {
                     return Err(format!(
                         "{} has a newer backup, and joins first",
@@ -247,7 +255,9 @@ impl Arrivals {
             let name = CounterName::new(&node.name).ok_or("a counter has an invalid name")?;
             (self.connect)(name, node)
         };
-        let own = counters.iter().find(|it| it.name == store.counter.name());
+        let own = counters
+            .iter()
+            .find(|node| node.name == store.counter.name());
         let is_of_its_service = |node: &&Announcement| {
             let claims = own.and_then(|own| own.services.first().zip(node.services.first()));
             claims.is_some_and(|(own, its)| own.service.is_same(&its.service))
@@ -255,7 +265,7 @@ impl Arrivals {
         Ok(Some(Witnesses {
             are_of_its_service: concerned.iter().any(is_of_its_service),
             counters: concerned.iter().map(connect).collect::<Result<_, _>>()?,
-            are_complete: concerned.first().is_some_and(|it| it.complete),
+            are_complete: concerned.first().is_some_and(|node| node.complete),
         }))
     }
 }
@@ -267,15 +277,18 @@ fn backup_ms(node: &Announcement) -> Option<u64> {
 /// Which counters have items that a backup of this time must not harm: the complete ones with the
 /// fullest first, or else all. `None` if one was admitted with this backup.
 fn concerned(counters: &[Arc<Announcement>], taken_at_ms: u64) -> Option<Vec<&Announcement>> {
-    let mut admitted = Vec::from_iter(counters.iter().map(|it| &**it));
-    admitted.retain(|it| !it.is_arriving());
-    if admitted.iter().any(|it| backup_ms(it) == Some(taken_at_ms)) {
+    let mut admitted = Vec::from_iter(counters.iter().map(|node| &**node));
+    admitted.retain(|node| !node.is_arriving());
+    if admitted
+        .iter()
+        .any(|node| backup_ms(node) == Some(taken_at_ms))
+    {
         return None;
     }
-    if admitted.iter().any(|it| it.complete) {
-        admitted.retain(|it| it.complete);
+    if admitted.iter().any(|node| node.complete) {
+        admitted.retain(|node| node.complete);
     }
-    admitted.sort_by_key(|it| std::cmp::Reverse(it.items));
+    admitted.sort_by_key(|node| std::cmp::Reverse(node.items));
     Some(admitted)
 }
 
@@ -296,10 +309,14 @@ fn within(wait: Duration) -> ReadRequirement {
 async fn first_to_cover(witnesses: &[Witness], requirement: &ReadRequirement) -> Option<Witness> {
     let mut answers = FuturesUnordered::new();
     for witness in witnesses {
-        answers.push(witness.coverage(requirement).map(move |it| (witness, it)));
+        answers.push(
+            witness
+                .coverage(requirement)
+                .map(move |answer| (witness, answer)),
+        );
     }
     while let Some((witness, answer)) = answers.next().await {
-        if answer.is_ok_and(|it| it.is_full()) {
+        if answer.is_ok_and(|coverage| coverage.is_full()) {
             return Some(Arc::clone(witness));
         }
     }
@@ -318,7 +335,12 @@ async fn marks(witnesses: &[Witness]) -> Result<ErasedTenants, String> {
 
 fn without(tenants: &ErasedTenants, others: &ErasedTenants) -> ErasedTenants {
     let mut rest = ErasedTenants::default();
-    rest.extend(tenants.iter().filter(|it| !others.hides(it)).cloned());
+    rest.extend(
+        tenants
+            .iter()
+            .filter(|tenant| !others.hides(tenant))
+            .cloned(),
+    );
     rest
 }
 
@@ -346,7 +368,7 @@ mod tests {
         };
         let counters = Vec::from_iter(names.iter().map(counter));
         let concerned = concerned(&counters, 50)?;
-        Some(concerned.iter().map(|it| it.name.clone()).collect())
+        Some(concerned.iter().map(|node| node.name.clone()).collect())
     }
 
     #[test]

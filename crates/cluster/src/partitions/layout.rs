@@ -92,7 +92,7 @@ fn prefix_of(prefix: &str, partition: Option<Partition>, partitioning: Partition
 
 /// What a counter is called in a partition that it holds since a change.
 fn replica_name(counter: &CounterName, partition: Option<Partition>, since: usize) -> CounterName {
-    let replica = partition.and_then(|it| counter.in_partition(it, since));
+    let replica = partition.and_then(|partition| counter.in_partition(partition, since));
     // The length of names was checked with the settings.
     replica.unwrap_or_else(|| counter.clone())
 }
@@ -145,7 +145,7 @@ impl ClusterPart {
     #[must_use]
     pub fn partitioning(&self) -> Partitioning {
         self.division()
-            .map_or(Partitioning::SINGLE, |it| it.partitioning)
+            .map_or(Partitioning::SINGLE, |division| division.partitioning)
     }
 
     /// How the whole cluster is divided; `None` if there is one partition.

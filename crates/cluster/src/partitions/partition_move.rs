@@ -75,7 +75,7 @@ impl PartitionMove {
             return Some("no coordinator is heard".to_owned());
         }
         let is_behind = coordinators.find(|node| {
-            let names = |name: &CounterName| node.named.iter().any(|it| it == name.as_str());
+            let names = |name: &CounterName| node.named.iter().any(|named| named == name.as_str());
             names(&self.former) || !self.successors.iter().all(names)
         });
         is_behind.map(|node| {
@@ -134,8 +134,8 @@ mod tests {
             });
             let now = start + Duration::from_secs(seconds);
             let successors = vec![name("b"), name("c")];
-            let it = PartitionMove::new(name("a"), successors);
-            it.why_needed(&sightings.collect(), now).is_none()
+            let moving = PartitionMove::new(name("a"), successors);
+            moving.why_needed(&sightings.collect(), now).is_none()
         };
         let (b, c, next) = (
             counter("b", true),

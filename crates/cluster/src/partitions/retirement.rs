@@ -184,12 +184,14 @@ impl<R: RetiringReplica> Retirements<R> {
 
     /// The replicas that still run.
     pub fn running(&self) -> impl Iterator<Item = &R> {
-        self.running.iter().map(|it| &it.replica)
+        self.running.iter().map(|retirement| &retirement.replica)
     }
 
     /// The same, for a node that stops.
     pub fn into_running(self) -> impl Iterator<Item = R> {
-        self.running.into_iter().map(|it| it.replica)
+        self.running
+            .into_iter()
+            .map(|retirement| retirement.replica)
     }
 
     /// Waits for the next event and handles it. Dropping the future loses nothing.
@@ -200,11 +202,13 @@ impl<R: RetiringReplica> Retirements<R> {
         tokio::select! {
             Some(removed) = self.removals.next() => removed?,
             Some(checked) = self.checks.next() => {
-                let over = self.running.extract_if(.., |it| it.may_end(&checked, Instant::now()));
-                self.removals.extend(over.map(|it| it.finish().boxed()));
+                let over = self.running
+                    .extract_if(.., |retirement| retirement.may_end(&checked, Instant::now()));
+                self.removals.extend(over.map(|retirement| retirement.finish().boxed()));
             }
             _ = self.ticks.tick() => {
-                let checks = self.running.iter_mut().filter_map(|it| it.check(Instant::now()));
+                let checks = self.running.iter_mut()
+                    .filter_map(|retirement| retirement.check(Instant::now()));
                 self.checks.extend(checks);
             }
         }
@@ -235,7 +239,7 @@ pub async fn remove_departed(
     join_all(removed)
         .await
         .into_iter()
-        .try_for_each(|it| it.map(drop))
+        .try_for_each(|removal| removal.map(drop))
 }
 
 #[cfg(test)]
