@@ -116,7 +116,7 @@ impl Clock<'_> {
             Written::Repeated => Err(TimeFault::Repeated),
             Written::Once(json) => self
                 .seconds(json)
-                .and_then(|it| Ok(event_quarter(it, self.now)?)),
+                .and_then(|seconds| Ok(event_quarter(seconds, self.now)?)),
         };
         match quarter {
             Err(TimeFault::Time(TimeError::NoOffset)) => faults.because(Reason::OFFSET),

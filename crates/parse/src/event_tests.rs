@@ -132,7 +132,7 @@ fn a_value_is_refused_and_all_errors_of_an_event_are_named() {
     let faults = faults(read(JSON, body));
     let pointers: Vec<_> = faults
         .iter()
-        .filter_map(|it| it.split(':').next())
+        .filter_map(|fault| fault.split(':').next())
         .collect();
     assert_eq!(
         pointers,
@@ -208,7 +208,7 @@ proptest! {
             objects.push(object);
         }
         let mut partly = read_partly(JSON, &json!(objects).to_string());
-        let pointers: Vec<_> = partly.left_out.drain(..).map(|it| it.pointer).collect();
+        let pointers: Vec<_> = partly.left_out.drain(..).map(|error| error.pointer).collect();
         prop_assert_eq!(pointers, invalid);
         prop_assert_eq!(partly, events(&borrowed(&valid)));
     }

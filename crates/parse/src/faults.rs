@@ -157,7 +157,10 @@ impl<'r> Faults<'r> {
         name: &str,
         tenant: CheckedTenant<'i>,
     ) -> Option<CheckedTenant<'i>> {
-        if self.erased.is_some_and(|it| it.contains(tenant.as_str())) {
+        if self
+            .erased
+            .is_some_and(|erased| erased.contains(tenant.as_str()))
+        {
             self.because(Reason::ERASED);
             self.next_code = ItemError::TENANT_ERASED;
             self.of_field(place, name, &ERASED);
@@ -221,9 +224,12 @@ impl<'r> Faults<'r> {
         ignored: &Ignored<'_>,
     ) {
         if matches!(when, When::Own(text, now) if looks_like_ticks(text, now)) {
-            let path = self.layout.as_ref().and_then(|it| it.time_field.clone());
-            let field = path.map(|it| Suspect {
-                name: it.into(),
+            let path = self
+                .layout
+                .as_ref()
+                .and_then(|layout| layout.time_field.clone());
+            let field = path.map(|path| Suspect {
+                name: path.into(),
                 sign: Sign::Name,
             });
             self.warn(Reason::TICKS, place, tenant, field.as_ref());
@@ -231,9 +237,9 @@ impl<'r> Faults<'r> {
         let Some(suspects) = ignored.suspects() else {
             return;
         };
-        let time = suspects.time.as_ref().filter(|it| match when {
+        let time = suspects.time.as_ref().filter(|suspect| match when {
             // Senders of undated items rarely mean a time to count, so require a name like `time`.
-            When::Never => it.sign == Sign::Name,
+            When::Never => suspect.sign == Sign::Name,
             When::Now => true,
             When::Own(..) => false,
         });

@@ -101,7 +101,11 @@ impl Finding {
     }
 
     fn count(&mut self, tenant: Option<&str>, field: Option<&Suspect<'_>>) {
-        let shown = || field.filter(|it| it.sign > Sign::Value).map(shortened);
+        let shown = || {
+            field
+                .filter(|suspect| suspect.sign > Sign::Value)
+                .map(shortened)
+        };
         let has_room = self.tenants.len() < TENANTS_MAX;
         match tenant.map(|name| (name, self.tenants.get_mut(name))) {
             Some((_, Some((items, _)))) => *items += 1,
@@ -142,11 +146,11 @@ impl ByReason {
     ) {
         let first = || Finding {
             index,
-            field: field.map(|it| {
+            field: field.map(|suspect| {
                 if reason == Reason::MISSING_PATH {
-                    it.name.chars().take(PATHS_CHARS_MAX).collect()
+                    suspect.name.chars().take(PATHS_CHARS_MAX).collect()
                 } else {
-                    shortened(it)
+                    shortened(suspect)
                 }
             }),
             ..Finding::default()

@@ -98,7 +98,7 @@ impl<'a> Ignored<'a> {
         let Some((is_time, sign)) = kind else { return };
         let Suspects { time, amount } = &mut **self.0.get_or_insert_default();
         let kept = if is_time { time } else { amount };
-        if kept.as_ref().is_none_or(|it| it.sign < sign) {
+        if kept.as_ref().is_none_or(|suspect| suspect.sign < sign) {
             *kept = Some(Suspect { name: name(), sign });
         }
     }
@@ -121,7 +121,7 @@ fn kind(name: &str, json: &str, measures: &[&str]) -> Option<(bool, Sign)> {
     }
     let is_named = words(name)
         .next()
-        .is_some_and(|it| is_among(it, &AMOUNT_WORDS) || is_among(it, measures));
+        .is_some_and(|word| is_among(word, &AMOUNT_WORDS) || is_among(word, measures));
     // An amount of 1 is what an id counts anyway.
     let differs = |number: f64| number.is_finite() && number.total_cmp(&1.0).is_ne();
     (is_named && text.parse().is_ok_and(differs)).then_some((false, Sign::Word))
@@ -140,7 +140,7 @@ fn time_sign(name: &str, text: &str) -> Option<Sign> {
     let is_other = || {
         OTHER_TIMES
             .iter()
-            .any(|it| name.to_ascii_lowercase().contains(it))
+            .any(|other| name.to_ascii_lowercase().contains(other))
     };
     (is_time && !is_other()).then_some(sign)
 }
@@ -159,7 +159,7 @@ fn could_be_time(text: &str) -> bool {
 }
 
 fn is_among(word: &str, words: &[&str]) -> bool {
-    words.iter().any(|it| it.eq_ignore_ascii_case(word))
+    words.iter().any(|known| known.eq_ignore_ascii_case(word))
 }
 
 /// The words of a name in snake case, camel case or the like, the last first.
@@ -169,11 +169,11 @@ fn words(mut name: &str) -> impl Iterator<Item = &str> {
         is_hump || pair[0].is_ascii_punctuation() || pair[0] == b' '
     };
     std::iter::from_fn(move || {
-        let rest = name.trim_end_matches(|it: char| !it.is_alphanumeric());
+        let rest = name.trim_end_matches(|last: char| !last.is_alphanumeric());
         let before = rest.as_bytes().windows(2).rposition(begins_word);
         let word;
         (name, word) = rest.split_at(before.map_or(0, |at| at + 1));
-        Some(word).filter(|it| !it.is_empty())
+        Some(word).filter(|word| !word.is_empty())
     })
 }
 

@@ -55,7 +55,7 @@ pub(crate) fn tenant_of<'f>(layout: &'f Layout, field: &'f Field<'_>) -> Option<
     match (field, &layout.tenant_field) {
         (Field::Text(text), _) => Some(text),
         (Field::Missing | Field::Other("null"), None) => {
-            layout.tenant.as_ref().map(|it| it.as_str())
+            layout.tenant.as_ref().map(|tenant| tenant.as_str())
         }
         _ => None,
     }
@@ -71,7 +71,7 @@ pub(crate) fn checked_tenant<'f>(
         Some(name) => faults.checked(place, "tenant", CheckedTenant::new(name)),
         None => faults.field(place, "tenant", field, CheckedTenant::new),
     }?;
-    if (layout.tenant.as_ref()).is_some_and(|it| it.as_str() != tenant.as_str()) {
+    if (layout.tenant.as_ref()).is_some_and(|expected| expected.as_str() != tenant.as_str()) {
         faults.of_field(place, "tenant", &"is not the tenant that the URL names");
         return None;
     }
@@ -88,7 +88,7 @@ impl Shape for NamedShape<'_> {
         mut object: A,
     ) -> Result<NamedFields<'de>, A::Error> {
         let [mut id, mut tenant] =
-            ["id", "tenant"].map(|it| Search::new(self.layout.path(it), None));
+            ["id", "tenant"].map(|field| Search::new(self.layout.path(field), None));
         let mut time = Search::new(self.layout.path("time"), self.clock());
         let has_times = self.clock().is_some();
         let (mut ignored, mut has_specversion) = (Ignored::default(), false);

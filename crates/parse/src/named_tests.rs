@@ -11,7 +11,7 @@ use headcount_calendar::zone;
 use headcount_model::TenantName;
 
 fn paths(id: &str, tenant: &str, time: &str) -> Layout {
-    let path = |it: &str| (!it.is_empty()).then(|| it.to_owned());
+    let path = |text: &str| (!text.is_empty()).then(|| text.to_owned());
     Layout {
         id_field: path(id),
         tenant_field: path(tenant),
@@ -158,9 +158,9 @@ fn each_invalid_item_is_found_once_by_its_first_reason_and_its_tenant() {
     let parse = |rules: Rules<'_>| parse_dated_by(dated, NOW, body.as_bytes(), 1_000, rules);
     let findings = found(true, parse);
     assert_eq!(findings, found(false, parse));
-    let seen = findings.invalid.iter().map(|(reason, it)| {
-        let tenants = Vec::from_iter(it.tenants.keys().cloned()).concat();
-        format!("{} {} {tenants}", reason.name, it.items())
+    let seen = findings.invalid.iter().map(|(reason, finding)| {
+        let tenants = Vec::from_iter(finding.tenants.keys().cloned()).concat();
+        format!("{} {} {tenants}", reason.name, finding.items())
     });
     let expected = [
         "id 100 b",
@@ -199,7 +199,11 @@ fn ignored_times_and_amounts_and_ticks_get_warnings() {
     ] {
         let findings = found_in(dated, &format!(r#"{{"id":1,"tenant":"a",{fields}}}"#));
         let warnings = findings.warnings();
-        let named = Vec::from_iter(warnings.iter().filter_map(|it| it.split(',').next()));
+        let named = Vec::from_iter(
+            warnings
+                .iter()
+                .filter_map(|warning| warning.split(',').next()),
+        );
         assert_eq!((&named[..], findings.valid), (expected, 1), "{fields}");
     }
     let cloud_event = json!({
@@ -216,7 +220,9 @@ fn ignored_times_and_amounts_and_ticks_get_warnings() {
 fn an_undated_item_is_warned_of_only_the_usual_names_of_a_time() {
     for (name, warnings) in [("@timestamp", 1), ("created_at", 0)] {
         let body = format!(r#"{{"id":1,"tenant":"a","{name}":1746100800}}"#);
-        let found = found(false, |it| parse_by(Format::Json, body.as_bytes(), 9, it));
+        let found = found(false, |invalid| {
+            parse_by(Format::Json, body.as_bytes(), 9, invalid)
+        });
         assert_eq!(found.warnings().len(), warnings, "{name}");
     }
 }
@@ -226,9 +232,12 @@ fn a_named_field_is_not_ignored() {
     let layout = of_tenant(paths("count", "", "ts"));
     let body = br#"{"count":5,"ts":1746100800,"created_at":1746100800,"bytes":512,"value":2}"#;
     let named = (&layout, Timing::Own(NOW));
-    let warnings = found(false, |it| parse_named(named, Format::Json, body, 9, it)).warnings();
+    let warnings = found(false, |invalid| {
+        parse_named(named, Format::Json, body, 9, invalid)
+    })
+    .warnings();
     assert!(
-        matches!(&warnings[..], [it] if it.starts_with("value,")),
+        matches!(&warnings[..], [warning] if warning.starts_with("value,")),
         "{warnings:?}"
     );
 }

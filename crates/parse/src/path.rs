@@ -77,7 +77,10 @@ impl<'l, 'a> Search<'l, 'a> {
         if let Some([] | [b'.', ..]) = path.as_bytes().strip_prefix(name) {
             self.follow(&path[name.len()..], rank, json);
         } else if let Some(is_alike) = self.is_alike {
-            let mut ends = path.match_indices('.').map(|it| it.0).chain([path.len()]);
+            let mut ends = path
+                .match_indices('.')
+                .map(|(at, _)| at)
+                .chain([path.len()]);
             if let Some(end) = ends.find(|end| is_alike(name, &path[..*end])) {
                 let inexact = rank.inexact + 1;
                 self.follow(&path[end..], Rank { inexact, ..rank }, json);

@@ -88,7 +88,10 @@ impl<'a> Scanner<'a> {
         };
         let (begin, digits) = (
             self.at - json.len(),
-            fraction.iter().take_while(|it| it.is_ascii_digit()).count(),
+            fraction
+                .iter()
+                .take_while(|byte| byte.is_ascii_digit())
+                .count(),
         );
         self.at += 1 + digits;
         self.text.get(begin..self.at).filter(|_| digits > 0)

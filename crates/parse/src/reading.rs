@@ -188,10 +188,10 @@ impl ReadingRules<'_> {
                 let field = field_of_json(json);
                 let digits = field
                     .text()
-                    .filter(|it| it.bytes().all(|it| it.is_ascii_digit()));
+                    .filter(|text| text.bytes().all(|byte| byte.is_ascii_digit()));
                 let number = digits
-                    .and_then(|it| it.parse().ok())
-                    .filter(|it| *it <= REVISION_MAX);
+                    .and_then(|digits| digits.parse().ok())
+                    .filter(|revision| *revision <= REVISION_MAX);
                 let time = || parse_time_us(field.text()?, self.layout.zone.as_ref()).ok();
                 match named {
                     None => number.ok_or("must be a whole number from 0 to 2^63 - 1"),
@@ -295,7 +295,7 @@ fn dimension(json: &str) -> Result<Option<Cow<'_, str>>, String> {
         _ => return Err(format!("{MUST} a number with a fraction or an exponent")),
     };
     check_dimension(&text).map_err(|error| error.to_string())?;
-    Ok(Some(text).filter(|it| !it.is_empty()))
+    Ok(Some(text).filter(|text| !text.is_empty()))
 }
 
 /// Reads values or dimensions, and adds their errors.
@@ -331,7 +331,7 @@ impl Members<'_, '_> {
                 }
                 let named = check_meter_name(&name).map_err(|error| error.to_string());
                 match named.and_then(|()| read(json)) {
-                    Ok(found) => all.extend(found.map(|it| (name, it))),
+                    Ok(found) => all.extend(found.map(|parsed| (name, parsed))),
                     Err(why) => {
                         has_failed = true;
                         self.refuse(&[field, shortened(&name)], &why);
@@ -351,7 +351,7 @@ impl Members<'_, '_> {
         let mut all = Named::new();
         for ((name, path), json) in paths.iter().zip(found) {
             match present(*json).map_or(Ok(None), |json| read(json?)) {
-                Ok(found) => all.extend(found.map(|it| (name.into(), it))),
+                Ok(found) => all.extend(found.map(|parsed| (name.into(), parsed))),
                 Err(why) => self.refuse(&Vec::from_iter(path.split('.')), &why),
             }
         }
@@ -363,7 +363,7 @@ fn shortened(name: &str) -> &str {
     &name[..name
         .char_indices()
         .nth(SHOWN_CHARS_MAX)
-        .map_or(name.len(), |it| it.0)]
+        .map_or(name.len(), |(at, _)| at)]
 }
 
 impl Shape for ReadingShape<'_> {
@@ -399,10 +399,12 @@ impl Shape for ReadingShape<'_> {
             fields
                 .attributes
                 .iter_mut()
-                .for_each(|it| it.note(&name, json));
+                .for_each(|attributes| attributes.note(&name, json));
             fields.has_specversion |= name == "specversion";
             let searches = usual.iter_mut().chain([&mut time]).chain(&mut mapped);
-            if !searches.fold(false, |is_known, it| it.look(&name, json.get()) | is_known) {
+            if !searches.fold(false, |is_known, search| {
+                search.look(&name, json.get()) | is_known
+            }) {
                 fields.unknown.get_or_insert(name);
             }
         }
@@ -414,7 +416,7 @@ impl Shape for ReadingShape<'_> {
             revision: revision.found,
             values: values.found,
             dimensions: dimensions.found,
-            mapped: mapped.into_iter().map(|it| it.found).collect(),
+            mapped: mapped.into_iter().map(|search| search.found).collect(),
             ..fields
         })
     }
@@ -487,7 +489,11 @@ impl Shape for ReadingShape<'_> {
     fn end(&self, faults: &mut Faults<'_>) {
         let mapping = self.rules.mapping;
         let paths = (mapping.values.iter().chain(&mapping.dimensions)).zip(&self.is_found);
-        let missing = Vec::from_iter(paths.filter(|it| !it.1).map(|((_, path), _)| path.as_str()));
+        let missing = Vec::from_iter(
+            paths
+                .filter(|&(_, is_found)| !is_found)
+                .map(|((_, path), _)| path.as_str()),
+        );
         if missing.is_empty() {
             return;
         }
@@ -507,7 +513,7 @@ impl Shape for ReadingShape<'_> {
     }
 
     fn into_groups(mut self) -> GroupedItems {
-        let ids = self.kept.iter().map(|it| it.tenant.reading_id());
+        let ids = self.kept.iter().map(|reading| reading.tenant.reading_id());
         let hashes = ItemHash::of_ids(ids.map(Option::unwrap_or_default));
         for (reading, hash) in self.kept.iter_mut().zip(hashes) {
             reading.hashes[0] = hash;

@@ -67,7 +67,7 @@ pub fn structured(headers: &[(String, Vec<u8>)], body: &[u8]) -> Result<String, 
     let mut members = Vec::new();
     for (name, value) in headers
         .iter()
-        .filter_map(|it| Some((it.0.strip_prefix("ce-")?, &it.1)))
+        .filter_map(|(name, value)| Some((name.strip_prefix("ce-")?, value)))
     {
         let text = decoded(value).map_err(|fault| {
             ParseError::Invalid(vec![ItemError {

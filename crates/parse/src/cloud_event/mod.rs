@@ -108,7 +108,7 @@ impl<'a> Attributes<'a> {
     pub(crate) fn note(&mut self, name: &str, json: &'a RawValue) {
         Name::of(name)
             .into_iter()
-            .for_each(|it| self.set(it, attribute(json)));
+            .for_each(|name| self.set(name, attribute(json)));
     }
 
     fn text(&self, name: Name) -> Result<&str, Fault> {
@@ -271,7 +271,7 @@ impl Shape for CloudEventShape {
         if let Some((tenant, quarter)) = checked.filter(|_| !faults.refuse_all()) {
             let time = event
                 .text(Name::Time)
-                .map_or(When::Now, |it| When::Own(it, self.now));
+                .map_or(When::Now, |text| When::Own(text, self.now));
             faults.doubt(place, tenant, time, &event.ignored);
             self.sightings.add(tenant, Some(quarter), &self.id);
         }

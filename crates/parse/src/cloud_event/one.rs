@@ -46,7 +46,7 @@ pub fn parse_cloud_event(json: &str, now: i64) -> Result<CloudEvent, String> {
     let mut faults = Faults::new(Invalid::RefusesAll.into());
     shape.take(&event, ItemLocation::alone(0), &mut faults);
     if let Err(ParseError::Invalid(errors)) = faults.finish(1) {
-        return Err(Vec::from_iter(errors.into_iter().map(|it| it.detail)).join("; "));
+        return Err(Vec::from_iter(errors.into_iter().map(|error| error.detail)).join("; "));
     }
     let time = event.text(Name::Time).ok();
     Ok(CloudEvent {

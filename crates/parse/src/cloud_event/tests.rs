@@ -155,7 +155,11 @@ fn an_event_with_an_invalid_attribute_is_left_out_of_its_batch() {
             Dated::CloudEventBatch,
             &json!([event(), invalid]).to_string(),
         );
-        let pointers: Vec<_> = partly.left_out.drain(..).map(|it| it.pointer).collect();
+        let pointers: Vec<_> = partly
+            .left_out
+            .drain(..)
+            .map(|error| error.pointer)
+            .collect();
         assert_eq!(pointers, [format!("/1/{name}")]);
         assert_eq!(partly, events(&[("a", "/s 5", NOON)]));
     }
