@@ -32,14 +32,19 @@ pub(crate) fn stored(text: &str) -> Result<Decimal, &'static str> {
 
 /// Parses trimmed text with `point` as decimal separator. Also returns its currency, or `""`.
 pub(crate) fn written(text: &str, point: Option<char>) -> Result<(Decimal, &str), &'static str> {
-    let is_plain = |it: u8| it.is_ascii_digit() || b"+-.eE".contains(&it);
+    let is_plain = |byte: u8| byte.is_ascii_digit() || b"+-.eE".contains(&byte);
     let is_plain = text.bytes().all(is_plain) && !text.ends_with('-');
     let read = point.or(is_plain.then_some('.'));
     let read = read.and_then(|point| as_json(text, point));
     match (read, point) {
         (Some((json, currency)), _) => Ok((stored(&json)?, currency)),
         _ if is_duration(text) => Err(DURATION),
-        _ if ['.', ','].iter().all(|it| as_json(text, *it).is_none()) => Err(NO_NUMBER),
+        _ if ['.', ',']
+            .iter()
+            .all(|point| as_json(text, *point).is_none()) =>
+        {
+            Err(NO_NUMBER)
+        }
         (None, None) => Err(NEEDS_FLAG),
         (None, Some(_)) => Err(MISFIT),
     }
@@ -49,12 +54,14 @@ pub(crate) fn written(text: &str, point: Option<char>) -> Result<(Decimal, &str)
 fn is_duration(text: &str) -> bool {
     const UNITS: &str = "d day days h hr hrs hour hours m min mins minute minutes s sec secs \
         second seconds ms";
-    let has_digit = text.contains(|it: char| it.is_ascii_digit());
-    let is_iso = text.starts_with('P') && !text.contains(|it| !"PTWDHMS.0123456789".contains(it));
-    let words = text.split(|it: char| it.is_ascii_digit() || " .,:-".contains(it));
-    let mut words = words.filter(|it| !it.is_empty()).peekable();
+    let has_digit = text.contains(|character: char| character.is_ascii_digit());
+    let is_iso = text.starts_with('P')
+        && !text.contains(|character| !"PTWDHMS.0123456789".contains(character));
+    let words =
+        text.split(|character: char| character.is_ascii_digit() || " .,:-".contains(character));
+    let mut words = words.filter(|word| !word.is_empty()).peekable();
     let has_form = text.contains(':') || words.peek().is_some();
-    has_digit && (is_iso || has_form && words.all(|it| UNITS.split(' ').any(|unit| unit == it)))
+    has_digit && (is_iso || has_form && words.all(|word| UNITS.split(' ').any(|unit| unit == word)))
 }
 
 /// Whether a plain number such as `1.137` would have a different value with `--decimal ,`.
@@ -83,12 +90,12 @@ fn as_json(text: &str, point: char) -> Option<(String, &str)> {
 }
 
 fn is_digits(text: &str) -> bool {
-    text.bytes().all(|it| it.is_ascii_digit())
+    text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 /// Whether `text` is digits: ungrouped, in groups of three, or grouped as in India (`12,34,567`).
 fn is_whole(text: &str, point: char) -> bool {
-    let Some(separator) = text.chars().find(|it| !it.is_ascii_digit()) else {
+    let Some(separator) = text.chars().find(|character| !character.is_ascii_digit()) else {
         return true;
     };
     let other = if point == '.' { ',' } else { '.' };
@@ -96,9 +103,9 @@ fn is_whole(text: &str, point: char) -> bool {
     let [first, middle @ .., last] = &groups[..] else {
         return false;
     };
-    let are_of = |size| first.len() <= size && middle.iter().all(|it| it.len() == size);
+    let are_of = |size| first.len() <= size && middle.iter().all(|group| group.len() == size);
     (separator == other || SEPARATORS.contains(&separator))
-        && groups.iter().all(|it| is_digits(it))
+        && groups.iter().all(|group| is_digits(group))
         && matches!(first.as_bytes(), [b'1'..=b'9', ..])
         && last.len() == 3
         && (are_of(3) || are_of(2))
@@ -108,7 +115,7 @@ fn is_whole(text: &str, point: char) -> bool {
 fn undressed(mut text: &str) -> Option<(bool, &str, &str)> {
     let (mut sign, mut currency) = (None, None);
     loop {
-        let is_bare = |it: Option<char>| it.is_some_and(|it| it.is_ascii_digit());
+        let is_bare = |edge: Option<char>| edge.is_some_and(|edge| edge.is_ascii_digit());
         if is_bare(text.chars().next()) && is_bare(text.chars().next_back()) {
             break;
         }
@@ -130,7 +137,7 @@ fn undressed(mut text: &str) -> Option<(bool, &str, &str)> {
 fn without_dash_for_cents(text: &str) -> Option<&str> {
     let rest = text.trim_end_matches(['-', '\u{2013}', '\u{2014}', '\u{2212}']);
     let whole = rest.trim_end().strip_suffix([',', '.'])?;
-    (rest.len() < text.len() && whole.ends_with(|it: char| it.is_ascii_digit()))
+    (rest.len() < text.len() && whole.ends_with(|last: char| last.is_ascii_digit()))
         .then_some(rest.trim_end())
 }
 
@@ -140,18 +147,23 @@ pub(crate) fn currency_of_format(code: &str) -> &str {
     // As in `[$€-407]`. Without a currency, the brackets only name a locale.
     let (plain, named) = code.split_once("[$").unwrap_or((code, ""));
     let (named, rest) = named.split_once(']').unwrap_or_default();
-    let named = named.split('-').next().filter(|it| !it.is_empty());
+    let named = named.split('-').next().filter(|name| !name.is_empty());
     let symbols = SYMBOLS.split_inclusive(|_| true);
     let mut known = CURRENCIES.rsplit(' ').chain(symbols);
-    (named.or_else(|| known.find(|it| plain.contains(it) || rest.contains(it)))).unwrap_or_default()
+    (named.or_else(|| known.find(|currency| plain.contains(currency) || rest.contains(currency))))
+        .unwrap_or_default()
 }
 
 fn without_sign(text: &str) -> Option<(bool, &str)> {
     const MINUS: [char; 2] = ['-', '\u{2212}'];
-    let inner = text.strip_prefix('(').and_then(|it| it.strip_suffix(')'));
+    let inner = text
+        .strip_prefix('(')
+        .and_then(|rest| rest.strip_suffix(')'));
     let negative = inner.or(text.strip_prefix(MINUS));
-    let negative = negative.or(text.strip_suffix(MINUS)).map(|it| (true, it));
-    negative.or(text.strip_prefix('+').map(|it| (false, it)))
+    let negative = negative
+        .or(text.strip_suffix(MINUS))
+        .map(|rest| (true, rest));
+    negative.or(text.strip_prefix('+').map(|rest| (false, rest)))
 }
 
 fn without_currency(text: &str) -> Option<(&str, &str)> {

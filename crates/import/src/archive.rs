@@ -66,9 +66,14 @@ impl<'f> Archive<'f> {
         for (index, name) in self.0.file_names().enumerate() {
             let name = name.map_err(unreadable)?;
             // Windows tools use either separator.
-            let path = name.split(['/', '\\']).filter(|it| !["", "."].contains(it));
+            let path = name
+                .split(['/', '\\'])
+                .filter(|segment| !["", "."].contains(segment));
             let path: Vec<String> = path.map(str::to_owned).collect();
-            if let Some(at) = path.iter().position(|it| is_hidden(it.as_bytes())) {
+            if let Some(at) = path
+                .iter()
+                .position(|segment| is_hidden(segment.as_bytes()))
+            {
                 let log = LOGS.into_iter().find(|log| *log == path[at]);
                 logs.extend(log.map(|log| (path[..at].to_vec(), log)));
             } else if !name.ends_with(['/', '\\']) {

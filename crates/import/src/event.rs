@@ -139,13 +139,17 @@ impl fmt::Display for Detected {
         let parts = [
             self.compression.map(str::to_owned),
             self.encoding.map(str::to_owned),
-            self.delimiter.map(|it| format!("delimiter {it:?}")),
-            self.sheet.as_ref().map(|it| format!("sheet {}", shown(it))),
-            (self.array.as_ref()).map(|it| format!("rows from the array {}", shown(it))),
-            self.header_line.map(|it| format!("header on line {it}")),
+            self.delimiter
+                .map(|delimiter| format!("delimiter {delimiter:?}")),
+            self.sheet
+                .as_ref()
+                .map(|sheet| format!("sheet {}", shown(sheet))),
+            (self.array.as_ref()).map(|array| format!("rows from the array {}", shown(array))),
+            self.header_line
+                .map(|line| format!("header on line {line}")),
             column(0, "id"),
             column(1, "tenant"),
-            (self.time_column.as_ref()).map(|it| format!("time from {}", shown(it))),
+            (self.time_column.as_ref()).map(|name| format!("time from {}", shown(name))),
             all(&self.value_columns, "values"),
             all(&self.dimension_columns, "dimensions"),
         ];

@@ -30,13 +30,13 @@ pub struct Part {
 pub fn parts(folder: &str) -> Result<Vec<Part>, ReadError> {
     let is_skipped = |path: &Path| {
         path.file_name()
-            .is_some_and(|it| is_hidden(it.as_encoded_bytes()))
+            .is_some_and(|name| is_hidden(name.as_encoded_bytes()))
     };
     let walk = WalkDir::new(folder).follow_links(true).sort_by_file_name();
     let walk = walk.into_iter();
     let mut parts = Vec::new();
     let (outer_log, mut logs) = (log_above(folder), BTreeMap::new());
-    for entry in walk.filter_entry(|it| it.depth() == 0 || !is_skipped(it.path())) {
+    for entry in walk.filter_entry(|entry| entry.depth() == 0 || !is_skipped(entry.path())) {
         let entry = match entry {
             Ok(entry) if entry.file_type().is_dir() => {
                 logs.extend(log_in(entry.path()).map(|log| (entry.into_path(), log)));
@@ -56,7 +56,9 @@ pub fn parts(folder: &str) -> Result<Vec<Part>, ReadError> {
         let folders = folders.map(|name| name.as_encoded_bytes());
         let mut columns = PathColumns::default().below(folder, folders)?;
         let path = entry.into_path();
-        let log = path.ancestors().find_map(|it| logs.get(it).copied());
+        let log = path
+            .ancestors()
+            .find_map(|ancestor| logs.get(ancestor).copied());
         columns.log = log.or(outer_log);
         parts.push(Part { path, columns });
         if parts.len() > PARTS_MAX {
@@ -74,11 +76,11 @@ fn log_in(folder: &Path) -> Option<&'static str> {
 fn log_above(folder: &str) -> Option<&'static str> {
     let is_partition = |path: &&Path| {
         path.file_name()
-            .is_some_and(|it| column(it.as_encoded_bytes()).is_some())
+            .is_some_and(|name| column(name.as_encoded_bytes()).is_some())
     };
     let folder = Path::new(folder).canonicalize().ok()?;
     let mut partitions = folder.ancestors().take_while(is_partition);
-    partitions.find_map(|it| log_in(it.parent()?))
+    partitions.find_map(|partition| log_in(partition.parent()?))
 }
 
 fn refused(why: &dyn std::fmt::Display) -> ReadError {

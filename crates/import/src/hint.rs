@@ -52,11 +52,14 @@ pub(crate) fn missing(opening: &str, wanted: &str, names: &[String], rows: &Rows
     all.extend(above.iter().map(|(name, _)| name.clone()));
     let mut flags = column_flags(&all, rows);
     let readings = rows.options.readings.iter();
-    flags.extend(readings.flat_map(|it| reading_flags(it, wanted)));
+    flags.extend(readings.flat_map(|options| reading_flags(options, wanted)));
     let is_needed = |name: &str| {
         let is_flagged =
-            |(_, value): &(_, String)| parts(value).any(|it| is_named(name.as_bytes(), it));
-        flags.iter().any(is_flagged) && !all[..known].iter().any(|it| is_named(it.as_bytes(), name))
+            |(_, value): &(_, String)| parts(value).any(|part| is_named(name.as_bytes(), part));
+        flags.iter().any(is_flagged)
+            && !all[..known]
+                .iter()
+                .any(|column| is_named(column.as_bytes(), name))
     };
     let Some((name, folder)) = above.iter().find(|(name, _)| is_needed(name)) else {
         return text + "Try: " + &command(argument, &flags, rows);
@@ -76,7 +79,7 @@ fn of_readings(wanted: &str, rows: &Rows<'_>) -> &'static str {
         Some(_) if wanted == rows.wanted[0] => {
             "An id counts once, so each row needs its own; if it has none, use --id-from-row. "
         }
-        Some(readings) if is_json && readings.values.iter().any(|it| it.column == wanted) => {
+        Some(readings) if is_json && readings.values.iter().any(|meter| meter.column == wanted) => {
             "If only some rows have it, add --null ''. "
         }
         _ => "",
@@ -85,19 +88,27 @@ fn of_readings(wanted: &str, rows: &Rows<'_>) -> &'static str {
 
 /// The flags of readings, with a placeholder for the column that is `missing`.
 fn reading_flags(options: &ReadingOptions, missing: &str) -> Vec<(&'static str, String)> {
-    let values = options.values.iter().map(|it| ("--value-column", it));
+    let values = options.values.iter().map(|named| ("--value-column", named));
     let dimensions = options.dimensions.iter();
-    let columns = values.chain(dimensions.map(|it| ("--dimension-column", it)));
-    let mut flags = Vec::from_iter(columns.map(|(flag, it)| {
-        if it.column == missing {
-            (flag, format!("{}=COLUMN", it.name))
+    let columns = values.chain(dimensions.map(|named| ("--dimension-column", named)));
+    let mut flags = Vec::from_iter(columns.map(|(flag, named)| {
+        if named.column == missing {
+            (flag, format!("{}=COLUMN", named.name))
         } else {
-            (flag, format!("{}={}", it.name, it.column))
+            (flag, format!("{}={}", named.name, named.column))
         }
     }));
-    flags.extend(options.decimal.map(|it| ("--decimal", it.to_string())));
-    flags.extend((options.revision_column.clone()).map(|it| ("--revision-column", it)));
-    flags.extend(options.revision.map(|it| ("--revision", it.to_string())));
+    flags.extend(
+        options
+            .decimal
+            .map(|point| ("--decimal", point.to_string())),
+    );
+    flags.extend((options.revision_column.clone()).map(|column| ("--revision-column", column)));
+    flags.extend(
+        options
+            .revision
+            .map(|revision| ("--revision", revision.to_string())),
+    );
     flags
 }
 
@@ -172,10 +183,13 @@ fn command(file: &str, columns: &[(&str, String)], rows: &Rows<'_>) -> String {
         ),
         ("--sheet", options.sheet.as_deref()),
         ("--skip-lines", skip_lines.as_deref()),
-        ("--tz", time.and_then(|it| it.zone.as_ref()?.iana_name())),
+        (
+            "--tz",
+            time.and_then(|time| time.zone.as_ref()?.iana_name()),
+        ),
         (
             "--time-format",
-            time.and_then(|it| Some(it.format.as_ref()?.as_str())),
+            time.and_then(|time| Some(time.format.as_ref()?.as_str())),
         ),
     ];
     for (flag, value) in given {

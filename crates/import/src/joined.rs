@@ -51,12 +51,12 @@ impl Rows<'_> {
         if self.options.time_index() == Some(index) {
             return Ok(joined_time(parts));
         }
-        let null = parts.iter().position(|it| self.is_null(index, it));
-        if let Some(at) = null.or_else(|| parts.iter().position(|it| it.filled().is_none())) {
+        let null = parts.iter().position(|part| self.is_null(index, part));
+        if let Some(at) = null.or_else(|| parts.iter().position(|part| part.filled().is_none())) {
             return Ok(parts.swap_remove(at));
         }
         let texts = parts.iter().filter_map(Value::filled);
-        for text in texts.clone().filter_map(|it| str::from_utf8(it).ok()) {
+        for text in texts.clone().filter_map(|bytes| str::from_utf8(bytes).ok()) {
             self.check_spelling(line, text)?;
         }
         Ok(joined_id(texts))
@@ -68,7 +68,10 @@ impl Rows<'_> {
 fn joined_id<'t>(texts: impl Iterator<Item = &'t [u8]>) -> Value<'static> {
     let mut id = Vec::new();
     for text in texts {
-        let quote = text.iter().any(|it| b",\"".contains(it)).then_some(b'"');
+        let quote = text
+            .iter()
+            .any(|byte| b",\"".contains(byte))
+            .then_some(b'"');
         id.extend(quote);
         for &byte in text {
             id.extend((byte == b'"').then_some(byte));

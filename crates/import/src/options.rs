@@ -173,7 +173,7 @@ impl ReadingOptions {
                 return Err(format!("{flag} can be given at most {most} times"));
             }
             for (at, NamedColumn { name, .. }) in columns.iter().enumerate() {
-                if columns[..at].iter().any(|it| it.name == *name) {
+                if columns[..at].iter().any(|earlier| earlier.name == *name) {
                     let why = ReadingError::Repeated;
                     return Err(format!("{flag} {why}: {name:?}; write NAME=COLUMN"));
                 }
@@ -214,7 +214,7 @@ impl Options {
         wanted.extend(self.time.as_ref().map(|time| time.column.as_str()));
         if let Some(readings) = &self.readings {
             let more = readings.values.iter().chain(&readings.dimensions);
-            wanted.extend(more.map(|it| it.column.as_str()));
+            wanted.extend(more.map(|named| named.column.as_str()));
             wanted.extend(readings.revision_column.as_deref());
         }
         wanted
@@ -223,12 +223,15 @@ impl Options {
     /// For each of [`Self::wanted`], the texts that mean "no value" in it.
     pub(crate) fn nulls_by_column(&self) -> Vec<Vec<&str>> {
         let readings = self.readings.iter();
-        let named = Vec::from_iter(readings.flat_map(|it| it.values.iter().chain(&it.dimensions)));
+        let named = Vec::from_iter(
+            readings.flat_map(|readings| readings.values.iter().chain(&readings.dimensions)),
+        );
         let of_column = |(at, column): (usize, &str)| {
             let name = at.checked_sub(self.keys()).and_then(|at| named.get(at));
             let is_its = |given: &str| {
-                let mut names = (column.split(',').chain([column])).chain(name.map(|it| &*it.name));
-                !given.is_empty() && names.any(|it| is_named(it.as_bytes(), given))
+                let mut names =
+                    (column.split(',').chain([column])).chain(name.map(|named| &*named.name));
+                !given.is_empty() && names.any(|name| is_named(name.as_bytes(), given))
             };
             let own = self.nulls.iter().flat_map(|null| {
                 let cuts = null
@@ -261,17 +264,23 @@ impl Options {
     }
 
     pub(crate) fn meters(&self) -> usize {
-        self.readings.as_ref().map_or(0, |it| it.values.len())
+        self.readings
+            .as_ref()
+            .map_or(0, |readings| readings.values.len())
     }
 
     #[inline]
     pub(crate) fn has_id_from_row(&self) -> bool {
-        self.readings.as_ref().is_some_and(|it| it.id_from_row)
+        self.readings
+            .as_ref()
+            .is_some_and(|readings| readings.id_from_row)
     }
 
     #[inline]
     pub(crate) fn as_posted(&self) -> bool {
-        self.readings.as_ref().is_some_and(|it| it.as_posted)
+        self.readings
+            .as_ref()
+            .is_some_and(|readings| readings.as_posted)
     }
 
     /// The index of the time among [`Self::wanted`].

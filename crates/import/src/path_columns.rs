@@ -72,7 +72,7 @@ impl PathColumns {
 
     pub(crate) fn all(&self) -> impl Iterator<Item = (&str, Value<'_>)> {
         self.columns.iter().map(|(name, text)| {
-            let text = text.as_deref().map(|it| Value::Text(it.into()));
+            let text = text.as_deref().map(|text| Value::Text(text.into()));
             (name.as_str(), text.unwrap_or(Value::Null))
         })
     }

@@ -41,7 +41,7 @@ pub fn read_part(
 ) -> Result<(), ReadError> {
     let mut survey = None;
     let read = read_input(input, part, options, &mut survey, sink);
-    survey.map_or(read, |it| Err(ReadError::NeedsFormat(Box::new(it))))
+    survey.map_or(read, |survey| Err(ReadError::NeedsFormat(Box::new(survey))))
 }
 
 /// Adds the times of an input to a survey, as far as it can be read. The sink gets only
@@ -71,7 +71,7 @@ fn read_input(
     let source = Source {
         name,
         options,
-        path: part.map_or(&none, |it| &it.columns),
+        path: part.map_or(&none, |part| &part.columns),
         is_member: false,
         earlier: Earlier::Unknown,
     };
@@ -82,7 +82,7 @@ fn read_input(
     });
     let earlier = again
         .as_ref()
-        .map_or(Earlier::Unknown, |it| Earlier::Ask(it));
+        .map_or(Earlier::Unknown, |read_again| Earlier::Ask(read_again));
     read_file(Source { earlier, ..source }, bytes, file, survey, sink)
 }
 

@@ -43,7 +43,7 @@ fn copy(mut bytes: Buffer<'_>, mut bytes_left: u64) -> Result<File, ReadError> {
             find_iter(part, b"PK\x05\x06").filter_map(|at| part.get(at + ZIP_END_BYTES..));
         // An uncompressed nested archive would match too, but is very rare in a workbook.
         if find(part, b"\0PAR1PAR1\x15").is_some()
-            || after_zips.any(|it| it.starts_with(b"PK\x03\x04"))
+            || after_zips.any(|rest| rest.starts_with(b"PK\x03\x04"))
         {
             let why = "Parquet, xlsx and zip can't be joined; give the files as separate arguments";
             return Err(ReadError::File(why.to_owned()));

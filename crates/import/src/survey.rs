@@ -60,7 +60,10 @@ impl Survey {
         let mut candidates = fitting(text);
         // Also try the swapped formats that `text` rules out, to detect a file with both orders.
         for swap in Vec::from_iter(candidates.iter().filter_map(Candidate::swapped)) {
-            if candidates.iter().all(|it| it.format != swap.format) {
+            if candidates
+                .iter()
+                .all(|candidate| candidate.format != swap.format)
+            {
                 candidates.push(swap);
             }
         }
@@ -85,15 +88,15 @@ impl Survey {
 
     pub(crate) fn take(&mut self, file: &str, line: u64, text: &str) {
         let is_likely = |seconds| event_quarter(seconds, self.now).is_ok();
-        let formats = self.tried.iter().map(|it| &it.candidate.format);
-        let read = formats.map(|it| Some(is_likely(it.read(text).ok()?.roughly())));
+        let formats = self.tried.iter().map(|tried| &tried.candidate.format);
+        let read = formats.map(|format| Some(is_likely(format.read(text).ok()?.roughly())));
         let mut fits: Vec<Option<bool>> = read.collect();
         if fits.iter().all(Option::is_none) {
             // No format fits the time of day, but the date still shows the day/month order.
             let dates = self
                 .tried
                 .iter()
-                .map(|it| it.candidate.format.has_date(text));
+                .map(|tried| tried.candidate.format.has_date(text));
             fits = dates.map(|has_date| has_date.then_some(false)).collect();
         }
         let best = fits.iter().max().copied().flatten();
@@ -111,7 +114,7 @@ impl Survey {
     pub(crate) fn is_settled(&self) -> bool {
         match (&self.first, &self.tried[..]) {
             (None, [_, swap]) => swap.misfit.is_some() || self.refusal.is_some(),
-            (_, tried) => tried.iter().all(|it| it.misfit.is_some()),
+            (_, tried) => tried.iter().all(|tried| tried.misfit.is_some()),
         }
     }
 
@@ -132,10 +135,10 @@ impl Survey {
     }
 
     fn allowed(&self) -> Vec<&Candidate> {
-        let fitting = self.tried.iter().filter(|it| it.misfit.is_none());
-        let has_likely = fitting.clone().any(|it| it.outlier.is_none());
-        let allowed = fitting.filter(|it| it.outlier.is_none() || !has_likely);
-        allowed.map(|it| &it.candidate).collect()
+        let fitting = self.tried.iter().filter(|tried| tried.misfit.is_none());
+        let has_likely = fitting.clone().any(|tried| tried.outlier.is_none());
+        let allowed = fitting.filter(|tried| tried.outlier.is_none() || !has_likely);
+        allowed.map(|tried| &tried.candidate).collect()
     }
 
     /// The file that can't be loaded with the present flags, if there is one. The survey's
@@ -155,8 +158,9 @@ impl Survey {
             return write!(f, "; name its form with {}", as_flags(&formats));
         }
         f.write_str(", and no one format fits all times: compare it with")?;
-        let others = self.tried.iter().filter_map(|it| it.misfit.as_ref());
-        let mut others = Vec::from_iter(others.map(|it| (&it.file, it.line, &it.time)));
+        let others = self.tried.iter().filter_map(|tried| tried.misfit.as_ref());
+        let mut others =
+            Vec::from_iter(others.map(|misfit| (&misfit.file, misfit.line, &misfit.time)));
         others.retain(|(file, line, _)| (*file, *line) != (&first.file, first.line));
         others.sort();
         others.dedup();

@@ -28,7 +28,10 @@ impl Rows<'_> {
         self.searches_left = self.searches_left.saturating_sub(1);
         let (now, path) = (Timestamp::now().as_second(), self.path);
         let mut others = others.filter(|(name, value)| is_time(name, value, now));
-        let in_path = || path.names().find(|it| is_time(it, &path.value(it), now));
+        let in_path = || {
+            path.names()
+                .find(|name| is_time(name, &path.value(name), now))
+        };
         let found = others.next().map(|(name, _)| name);
         let Some(name) = found.or_else(|| in_path().map(str::to_owned)) else {
             return Ok(());
@@ -45,15 +48,15 @@ pub(crate) fn is_named_like_times(name: &str) -> bool {
         words.extend((letter.is_uppercase() && before.is_lowercase()).then_some(' '));
         words.extend(letter.to_lowercase());
     }
-    let mut words = words.rsplit(|it: char| !it.is_alphanumeric());
-    let last = words.find(|it| !["", "ms", "us", "ns", "utc"].contains(it));
+    let mut words = words.rsplit(|character: char| !character.is_alphanumeric());
+    let last = words.find(|word| !["", "ms", "us", "ns", "utc"].contains(word));
     LAST_WORDS.split(' ').any(|word| Some(word) == last)
 }
 
 /// Whether a column with this name could hold event times.
 pub(crate) fn may_be_of_events(name: &str) -> bool {
     let name = name.to_lowercase();
-    !NO_EVENTS.iter().any(|it| name.contains(it))
+    !NO_EVENTS.iter().any(|word| name.contains(word))
 }
 
 /// Whether a value could be the event time of its row. `now` is in Unix seconds.
@@ -71,7 +74,9 @@ fn is_time(name: &str, value: &Value<'_>, now: i64) -> bool {
     }
     // With a two-digit year, a version such as 1.10.12 would parse as a date.
     let is_clear = |date: &str| is_named || text.contains(':') || date.contains("%Y");
-    without_format(text).is_ok_and(|it| event_quarter(it.roughly(), now).is_ok())
+    without_format(text).is_ok_and(|moment| event_quarter(moment.roughly(), now).is_ok())
         || is_serial(text, now)
-        || fitting(text).iter().any(|it| is_clear(&it.date))
+        || fitting(text)
+            .iter()
+            .any(|candidate| is_clear(&candidate.date))
 }

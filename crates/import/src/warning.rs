@@ -221,15 +221,15 @@ impl Warning {
     /// The warning if a reading's cell looks like the label of a subtotal row.
     pub(crate) fn of_label(text: &str) -> Option<Self> {
         let text = text.trim().trim_end_matches(':');
-        let is_one = |word: &str| TOTALS.iter().any(|it| it.eq_ignore_ascii_case(word));
+        let is_one = |word: &str| TOTALS.iter().any(|total| total.eq_ignore_ascii_case(word));
         let (first, last) = (text.split(' ').next()?, text.rsplit(' ').next()?);
         // Many real names begin with `Total`, but few continue in these ways.
         let rest = text[first.len()..].trim_matches([' ', '(', ')']);
-        let is_currency = rest.len() == 3 && rest.bytes().all(|it| it.is_ascii_uppercase());
+        let is_currency = rest.len() == 3 && rest.bytes().all(|byte| byte.is_ascii_uppercase());
         let is_qualified = is_currency || rest.starts_with("for ") || rest == "général";
         let is_introduced = ["subtotal", "summe"]
             .iter()
-            .any(|it| first.eq_ignore_ascii_case(it));
+            .any(|word| first.eq_ignore_ascii_case(word));
         // As in AWS's `InvoiceTotal`.
         let is_ended = is_one(last) || last.ends_with("Total") || text == "Sum";
         (is_ended || is_introduced || is_one(first) && is_qualified).then_some(Self::Subtotal)
@@ -246,7 +246,11 @@ impl Warning {
         if let Some(exponent) = after_digits(fraction)?.strip_prefix(['e', 'E']) {
             return is_digits(exponent.trim_start_matches(['+', '-'])).then_some(Self::Exponent);
         }
-        if rest.starts_with(',') && fraction.split(',').all(|it| it.len() == 3 && is_digits(it)) {
+        if rest.starts_with(',')
+            && fraction
+                .split(',')
+                .all(|group| group.len() == 3 && is_digits(group))
+        {
             return Some(Self::Grouped);
         }
         fraction

@@ -58,12 +58,15 @@ pub(super) fn read(file: File, rows: &mut Rows<'_>) -> Result<(), ReadError> {
     }
     for group in 0..reader.num_row_groups() {
         let group = reader.get_row_group(group).map_err(damaged)?;
-        let readers = wanted.iter().map(|it| group.get_column_reader(it.column));
+        let readers = wanted
+            .iter()
+            .map(|field| group.get_column_reader(field.column));
         let mut readers: Vec<_> = readers.collect::<Result<_, _>>().map_err(damaged)?;
         let mut left = usize::try_from(group.metadata().num_rows()).map_err(damaged)?;
         while left > 0 {
             let chunks = readers.iter_mut().zip(&wanted);
-            let chunks = chunks.map(|(reader, it)| chunk(reader, it.meaning, it.level, it.detail));
+            let chunks = chunks
+                .map(|(reader, field)| chunk(reader, field.meaning, field.level, field.detail));
             let mut chunks: Vec<_> = chunks.collect::<Result<_, _>>().map_err(damaged)?;
             let length = left.min(CHUNK_ROWS);
             if chunks.iter().any(|chunk| chunk.len() != length) {
@@ -205,8 +208,13 @@ fn of_times(
     name: &str,
     rows: &mut Rows<'_>,
 ) -> Result<Meaning, ReadError> {
-    let zone = rows.options.time.as_ref().and_then(|it| it.zone.as_ref());
-    let is_elsewhere = zone.is_some_and(|it| !matches!(it.iana_name(), Some("UTC" | "Etc/UTC")));
+    let zone = rows
+        .options
+        .time
+        .as_ref()
+        .and_then(|time| time.zone.as_ref());
+    let is_elsewhere =
+        zone.is_some_and(|zone| !matches!(zone.iana_name(), Some("UTC" | "Etc/UTC")));
     let found = stored_times(column).or_else(|| meaning(column));
     let found = found.ok_or_else(|| unusable(name, "timestamp, date, text or number"))?;
     if column.physical_type() == Type::INT96 && is_elsewhere {

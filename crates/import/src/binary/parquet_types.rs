@@ -68,7 +68,7 @@ pub(super) fn clock(column: &ColumnDescriptor) -> Option<Meaning> {
     Some(Meaning::Clock(
         match (column.converted_type(), column.logical_type_ref()) {
             _ if column.max_rep_level() > 0 => return None,
-            (_, Some(LogicalType::Time(it))) => per_second(&it.unit),
+            (_, Some(LogicalType::Time(clock))) => per_second(&clock.unit),
             (ConvertedType::TIME_MILLIS, _) => 1_000,
             (ConvertedType::TIME_MICROS, _) => 1_000_000,
             _ => return None,
@@ -89,8 +89,8 @@ pub(super) fn stored_times(column: &ColumnDescriptor) -> Option<Meaning> {
     let time = |per_second, is_utc| Some(Meaning::Time { per_second, is_utc });
     match (column.converted_type(), column.logical_type_ref()) {
         _ if column.max_rep_level() > 0 => None,
-        (_, Some(LogicalType::Timestamp(it))) => {
-            time(per_second(&it.unit), it.is_adjusted_to_u_t_c)
+        (_, Some(LogicalType::Timestamp(timestamp))) => {
+            time(per_second(&timestamp.unit), timestamp.is_adjusted_to_u_t_c)
         }
         (ConvertedType::TIMESTAMP_MILLIS, _) => time(1_000, true),
         (ConvertedType::TIMESTAMP_MICROS, _) => time(1_000_000, true),
@@ -172,8 +172,8 @@ pub(super) fn chunk(
         Meaning::Clock(per_second) => {
             let (seconds, nanoseconds) = split(signed, per_second);
             let clock = Time::midnight().checked_add(SignedDuration::new(seconds, nanoseconds));
-            clock.map_or(Value::Unusable("is no time of day"), |it| {
-                text(it.to_string())
+            clock.map_or(Value::Unusable("is no time of day"), |clock| {
+                text(clock.to_string())
             })
         }
         _ => digits(signed.to_string()),
@@ -186,22 +186,34 @@ pub(super) fn chunk(
         _ => Value::Text(bytes.to_vec().into()),
     };
     match reader {
-        ColumnReader::Int32ColumnReader(it) => {
-            values(it, level, |n| integer(n.into(), n.cast_unsigned().into()))
+        ColumnReader::Int32ColumnReader(column) => values(column, level, |n| {
+            integer(n.into(), n.cast_unsigned().into())
+        }),
+        ColumnReader::Int64ColumnReader(column) => {
+            values(column, level, |n| integer(n, n.cast_unsigned()))
         }
-        ColumnReader::Int64ColumnReader(it) => values(it, level, |n| integer(n, n.cast_unsigned())),
-        ColumnReader::Int96ColumnReader(it) => values(it, level, |n| {
+        ColumnReader::Int96ColumnReader(column) => values(column, level, |n| {
             // The first eight bytes of an INT96 are the nanoseconds since midnight.
             let of_day = i64::from(n.data()[1]) << 32 | i64::from(n.data()[0]);
             time((n.to_seconds(), split(of_day, SECOND_NANOS).1), false)
         }),
-        ColumnReader::BoolColumnReader(it) => values(it, level, |it| text(it.to_string())),
-        ColumnReader::FloatColumnReader(it) if is_stored => values(it, level, shortest),
-        ColumnReader::DoubleColumnReader(it) if is_stored => values(it, level, shortest),
-        ColumnReader::FloatColumnReader(it) => values(it, level, |n| number(n, 2_f64.powi(24))),
-        ColumnReader::DoubleColumnReader(it) => values(it, level, |n| number(n, 2_f64.powi(53))),
-        ColumnReader::ByteArrayColumnReader(it) => values(it, level, |it| bytes(it.data())),
-        ColumnReader::FixedLenByteArrayColumnReader(it) => values(it, level, |it| bytes(it.data())),
+        ColumnReader::BoolColumnReader(column) => {
+            values(column, level, |flag| text(flag.to_string()))
+        }
+        ColumnReader::FloatColumnReader(column) if is_stored => values(column, level, shortest),
+        ColumnReader::DoubleColumnReader(column) if is_stored => values(column, level, shortest),
+        ColumnReader::FloatColumnReader(column) => {
+            values(column, level, |n| number(n, 2_f64.powi(24)))
+        }
+        ColumnReader::DoubleColumnReader(column) => {
+            values(column, level, |n| number(n, 2_f64.powi(53)))
+        }
+        ColumnReader::ByteArrayColumnReader(column) => {
+            values(column, level, |array| bytes(array.data()))
+        }
+        ColumnReader::FixedLenByteArrayColumnReader(column) => {
+            values(column, level, |array| bytes(array.data()))
+        }
     }
 }
 

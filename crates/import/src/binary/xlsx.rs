@@ -134,11 +134,15 @@ fn check_currencies(
     let amounts = columns.filter(|(_, role)| **role == Role::Amount);
     let mut firsts = BTreeMap::from_iter(amounts.map(|(column, _)| (*column, "")));
     let mut cells = book.worksheet_cells_reader(sheet).map_err(damaged)?;
-    let formats = cells.styles().iter().map(|it| it.number_format.as_ref());
-    let codes = formats.map(|it| it.map_or("", |it| currency_of_format(&it.format_code)));
+    let formats = cells
+        .styles()
+        .iter()
+        .map(|style| style.number_format.as_ref());
+    let codes =
+        formats.map(|format| format.map_or("", |format| currency_of_format(&format.format_code)));
     let currencies = Vec::from_iter(codes.map(str::to_owned));
     // The library can't return formulas and styles together, so this takes a second pass.
-    let different = BTreeSet::from_iter(currencies.iter().filter(|it| !it.is_empty()));
+    let different = BTreeSet::from_iter(currencies.iter().filter(|currency| !currency.is_empty()));
     if firsts.is_empty() || different.len() < 2 {
         return Ok(());
     }
@@ -163,7 +167,9 @@ impl Extras {
         match in_column(&self.stored, column).filter(|_| role.takes_stored()) {
             // Digits beyond the 15 that the sheet shows are floating-point noise.
             Some(Value::Number(text)) if role == Role::Amount && is_computed() => {
-                let shown = text.parse().map(|it: f64| format!("{it:.14e}").into());
+                let shown = text
+                    .parse()
+                    .map(|number: f64| format!("{number:.14e}").into());
                 Some(Value::Number(shown.unwrap_or(text)))
             }
             stored => stored.or_else(|| in_column(&self.others, column)),
@@ -296,7 +302,7 @@ fn each_row(
         if options.readings.is_some() {
             extras
                 .stored
-                .extend(stored(&cell.value).map(|it| (column, it)));
+                .extend(stored(&cell.value).map(|value| (column, value)));
         }
         let other = match value {
             Value::Text(text) => {
@@ -329,8 +335,8 @@ fn value<'a>(cell: &'a DataRef<'_>, is_formula: bool, epoch: Epoch) -> Value<'a>
         DataRef::Empty => Value::Null,
         DataRef::DateTime(date) => {
             let civil = epoch.after(date.as_f64()).filter(|_| date.is_datetime());
-            civil.map_or(Value::Unusable(NOT_TEXT), |it| {
-                Value::Time(Moment::Local(it))
+            civil.map_or(Value::Unusable(NOT_TEXT), |civil| {
+                Value::Time(Moment::Local(civil))
             })
         }
         DataRef::DateTimeIso(text) => {

@@ -24,7 +24,7 @@ pub(super) fn is_allowed(options: &Options) -> bool {
     options.id_column.as_deref().is_none_or(|name| name == "id")
         && options.tenant_column.is_none()
         && options.tenant.is_none()
-        && time.is_none_or(|it| it.column == "time" && it.format.is_none())
+        && time.is_none_or(|time| time.column == "time" && time.format.is_none())
 }
 
 /// The id or the tenant of a CloudEvent that is a reading; `None` if a flag names another field.
@@ -56,8 +56,8 @@ pub(super) fn revision(object: &Members<'_>) -> Result<Option<u64>, &'static str
     let value = find(object, "revision", Role::Id);
     let digits = value
         .filled()
-        .filter(|it| it.iter().all(u8::is_ascii_digit));
-    let number = digits.and_then(|it| str::from_utf8(it).ok()?.parse().ok());
+        .filter(|bytes| bytes.iter().all(u8::is_ascii_digit));
+    let number = digits.and_then(|digits| str::from_utf8(digits).ok()?.parse().ok());
     match (number, value) {
         (Some(number @ ..=REVISION_MAX), _) => Ok(Some(number)),
         (_, Value::Null | Value::Missing) => Ok(None),

@@ -187,7 +187,9 @@ impl Fields {
         // page of an export only as the sole member, or after other pages.
         let is_empty_page =
             array[1..].trim_start() == "]" && (object.len() == 1 || self.plain != Plain::NotAsked);
-        let has_row = || objects(array).any(|it| is_row(&it, rows) || cloud_event::is_one(&it));
+        let has_row = || {
+            objects(array).any(|element| is_row(&element, rows) || cloud_event::is_one(&element))
+        };
         (is_empty_page || has_row()).then_some(array)
     }
 
@@ -199,8 +201,10 @@ impl Fields {
         around: &[u8],
         rows: &mut Rows<'_>,
     ) -> Result<bool, ReadError> {
-        let object = str::from_utf8(around).ok().and_then(|it| members(it).ok());
-        let Some(object) = object.filter(|it| !cloud_event::is_one(it)) else {
+        let object = str::from_utf8(around)
+            .ok()
+            .and_then(|json| members(json).ok());
+        let Some(object) = object.filter(|object| !cloud_event::is_one(object)) else {
             return Ok(false);
         };
         self.has_own_row |= is_own_row(&object, rows);
@@ -254,7 +258,7 @@ fn is_own_row(object: &Members<'_>, rows: &Rows<'_>) -> bool {
         Vec::from_iter(names.into_iter().filter_map(field))
     };
     let is_lacking = |index: usize| {
-        (values(index).iter()).any(|it| it.filled().is_none() || rows.is_null(index, it))
+        (values(index).iter()).any(|value| value.filled().is_none() || rows.is_null(index, value))
     };
     is_row(object, rows) || !values(0).is_empty() && (0..rows.options.keys()).any(is_lacking)
 }
@@ -265,7 +269,7 @@ fn field<'j>(object: &Members<'j>, path: &str, role: Role) -> Option<Value<'j>> 
         Value::Missing => {
             let outer = path.match_indices('.').map(|(at, _)| &path[..at]);
             let mut outer = outer.map(|path| find(object, path, Role::Id));
-            outer.find(|it| matches!(it, Value::Null))
+            outer.find(|value| matches!(value, Value::Null))
         }
         value => Some(value),
     }

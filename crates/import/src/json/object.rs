@@ -178,5 +178,7 @@ pub(super) fn only_array<'a>(object: &Members<'a>) -> Option<&'a str> {
 /// The objects in an array.
 pub(super) fn objects(array: &str) -> impl Iterator<Item = Members<'_>> {
     let elements: Vec<&RawValue> = serde_json::from_str(array).unwrap_or_default();
-    elements.into_iter().filter_map(|it| members(it.get()).ok())
+    elements
+        .into_iter()
+        .filter_map(|element| members(element.get()).ok())
 }

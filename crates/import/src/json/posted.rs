@@ -44,7 +44,7 @@ pub(super) fn take(
     keys: &[Value<'_>],
     rows: &mut Rows<'_>,
 ) -> Result<(), ReadError> {
-    let is_lacking = |key: &Value<'_>| key.spelt().is_ok_and(|it| it.is_empty());
+    let is_lacking = |key: &Value<'_>| key.spelt().is_ok_and(|text| text.is_empty());
     let lacking = keys.iter().position(is_lacking);
     rows.posted = match (parse(object), lacking.map(|at| rows.options.role(at))) {
         (Ok(posted), None) => posted,
@@ -66,7 +66,7 @@ fn parse(object: &Members<'_>) -> Result<Posted, Problem> {
     let mut posted = Posted::default();
     for (at, (name, json)) in object.iter().enumerate() {
         match &**name {
-            name if !FIELDS.iter().any(|it| it.as_bytes() == name) => {
+            name if !FIELDS.iter().any(|field| field.as_bytes() == name) => {
                 return Err(Problem::Cell("field", shown(name), UNKNOWN));
             }
             _ if object[..at].iter().any(|(earlier, _)| earlier == name) => {
@@ -136,7 +136,7 @@ fn present<'j>(
 fn add_name(columns: &mut Vec<NamedColumn>, name: &[u8]) -> Result<(), &'static str> {
     let name = String::from_utf8_lossy(name).into_owned();
     check_meter_name(&name).map_err(|_| NO_NAME)?;
-    if columns.iter().any(|it| it.name == name) {
+    if columns.iter().any(|column| column.name == name) {
         return Err(TWICE);
     }
     let column = String::new();

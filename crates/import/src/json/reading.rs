@@ -52,7 +52,7 @@ impl More {
         rows: &Rows<'_>,
     ) -> Option<Problem> {
         let seen = &self.seen[..rows.options.meters()];
-        let name = rows.wanted[rows.options.keys() + seen.iter().position(|it| !it)?];
+        let name = rows.wanted[rows.options.keys() + seen.iter().position(|is_seen| !is_seen)?];
         let has_any = seen.contains(&true);
         if rows.options.nulls.is_empty() && !(rows.is_cloud_event && has_any) {
             return Some(Problem::NoField(missing(name, object, rows)));
@@ -64,8 +64,12 @@ impl More {
     }
 
     pub(super) fn finish(self, rows: &mut Rows<'_>) -> Result<(), ReadError> {
-        let has_value = self.seen.iter().take(rows.options.meters()).any(|it| *it);
-        match (self.no_value, self.seen.iter().position(|it| !it)) {
+        let has_value = self
+            .seen
+            .iter()
+            .take(rows.options.meters())
+            .any(|is_seen| *is_seen);
+        match (self.no_value, self.seen.iter().position(|is_seen| !is_seen)) {
             (Some(error), _) if !has_value => Err(error),
             (_, Some(at)) if rows.has_items => {
                 let name = rows.wanted[rows.options.keys() + at];
@@ -80,7 +84,7 @@ impl More {
 pub(super) fn hash(line: u64, object: &Members<'_>, rows: &mut Rows<'_>) -> Result<(), ReadError> {
     let may_be_around = rows.options.time.is_none() && rows.element.is_none();
     let array = only_array(object).filter(|_| may_be_around && !rows.is_cloud_event);
-    if array.is_some_and(|it| objects(it).next().is_some()) {
+    if array.is_some_and(|array| objects(array).next().is_some()) {
         let why = "this may be a row, or have the rows in its array; add the --time-column of the \
                    load, which tells";
         return Err(ReadError::Line(line, why.to_owned()));

@@ -21,10 +21,11 @@ pub(super) fn is_row(object: &Members<'_>, rows: &Rows<'_>) -> bool {
 }
 
 pub(super) fn missing(path: &str, object: &Members<'_>, rows: &Rows<'_>) -> String {
-    let names = |object: &Members<'_>| Vec::from_iter(paths(object).into_iter().map(|it| it.0));
+    let names =
+        |object: &Members<'_>| Vec::from_iter(paths(object).into_iter().map(|(path, _)| path));
     let has_rows = |json: &str| {
         json.strip_prefix('[')
-            .is_some_and(|it| it.trim().starts_with('{'))
+            .is_some_and(|rest| rest.trim().starts_with('{'))
     };
     let Some((name, _)) = object.iter().find(|(_, json)| has_rows(json)) else {
         return hint::missing("the row has no field", path, &names(object), rows);

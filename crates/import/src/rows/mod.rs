@@ -106,7 +106,7 @@ impl<'a> Rows<'a> {
             element: None,
             has_any: false,
             has_items: false,
-            times: (options.time.as_ref()).map(|it| Times::new(it, options.readings.is_some())),
+            times: (options.time.as_ref()).map(|time| Times::new(time, options.readings.is_some())),
             searches_left: u8::from(options.time.is_none()) * SEARCHED_ROWS_MAX,
             spellings: vec![Spelling::default(); options.meters()],
             sums: vec![RunningSum::default(); options.meters()],
@@ -136,7 +136,7 @@ impl<'a> Rows<'a> {
     /// Notes what the file calls the wanted columns.
     pub(crate) fn name_columns(&mut self, mut names: Vec<String>) {
         let (keys, readings) = (self.options.keys(), self.options.readings.as_ref());
-        names.pop_if(|_| readings.is_some_and(|it| it.revision_column.is_some()));
+        names.pop_if(|_| readings.is_some_and(|readings| readings.revision_column.is_some()));
         self.detected.dimension_columns = names.split_off(keys + self.options.meters());
         self.detected.value_columns = names.split_off(keys);
         self.detected.time_column = names.pop_if(|_| self.options.time.is_some());
@@ -145,13 +145,17 @@ impl<'a> Rows<'a> {
 
     /// Whether a flag names this column.
     pub(crate) fn is_wanted(&self, name: &str) -> bool {
-        let mut all = self.wanted.iter().flat_map(|it| parts(it).chain([*it]));
+        let mut all = self
+            .wanted
+            .iter()
+            .flat_map(|column| parts(column).chain([*column]));
         all.any(|wanted| is_named(name.as_bytes(), wanted))
     }
 
     /// Whether no flag names a column that would identify the header, as in `void --id-from-row`.
     pub(crate) fn names_nothing(&self) -> bool {
-        self.options.has_id_from_row() && self.wanted[1..].iter().all(|it| self.path.has(it))
+        self.options.has_id_from_row()
+            && self.wanted[1..].iter().all(|column| self.path.has(column))
     }
 
     /// Warns if the column names show that the table holds CloudEvents or exported readings.
@@ -302,7 +306,7 @@ impl<'a> Rows<'a> {
     fn check_tenant_in_path(&mut self, line: u64, tenant: &str) -> Result<(), ReadError> {
         let (path, is_given) = (self.path, self.options.tenant.is_some());
         let in_path = path.value(if is_given { "tenant" } else { self.wanted[1] });
-        match in_path.filled().filter(|it| *it != tenant.as_bytes()) {
+        match in_path.filled().filter(|name| *name != tenant.as_bytes()) {
             Some(other) if is_given => self.warn(line, Warning::MergedTenant, other),
             Some(_) => self.warn(line, Warning::OtherInPath, tenant.as_bytes()),
             None => Ok(()),
@@ -413,7 +417,7 @@ impl<'a> Rows<'a> {
         let encoding = self
             .options
             .encoding
-            .filter(|it| it.is_single_byte() && !value.is_ascii())?;
+            .filter(|encoding| encoding.is_single_byte() && !value.is_ascii())?;
         let is_used = self.detected.encoding == Some(encoding.name());
         (is_used && str::from_utf8(&encoding.encode(value).0).is_ok()).then_some(Warning::Garbled)
     }

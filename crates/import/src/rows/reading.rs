@@ -59,7 +59,8 @@ impl Rows<'_> {
         }
         let columns = (self.options.keys() + amounts.len()..).zip(&options.dimensions);
         let dimensions = texts.iter().zip(columns);
-        let dimensions = dimensions.map(|(it, (at, named))| self.dimension(at, it.borrow(), named));
+        let dimensions =
+            dimensions.map(|(text, (at, named))| self.dimension(at, text.borrow(), named));
         let dimensions = match dimensions.collect::<Result<Vec<_>, _>>() {
             Ok(dimensions) => dimensions,
             Err(problem) => return self.invalid(line, &problem),
@@ -204,8 +205,11 @@ impl Rows<'_> {
 
     /// Warns of an amount column in which every point could be a thousands separator.
     pub(crate) fn check_points(&mut self) -> Result<(), ReadError> {
-        let doubtful = self.spellings.iter().filter(|it| !it.has_point);
-        match doubtful.filter_map(|it| it.ambiguous.clone()).min() {
+        let doubtful = self.spellings.iter().filter(|spelling| !spelling.has_point);
+        match doubtful
+            .filter_map(|spelling| spelling.ambiguous.clone())
+            .min()
+        {
             Some((line, text)) => self.warn(line, Warning::Point, text.as_bytes()),
             None => Ok(()),
         }
@@ -213,7 +217,7 @@ impl Rows<'_> {
 }
 
 fn revision_of(value: &Value<'_>, times: Option<&TimeOptions>) -> Option<u64> {
-    let zone = times.and_then(|it| it.zone.as_ref());
+    let zone = times.and_then(|times| times.zone.as_ref());
     if let Value::Time(moment) = value {
         return moment.microseconds(zone);
     }
@@ -222,16 +226,19 @@ fn revision_of(value: &Value<'_>, times: Option<&TimeOptions>) -> Option<u64> {
     // A number with a fraction could be a version or a Unix time.
     if text.parse::<f64>().is_ok() {
         let whole = text.strip_suffix(".0").unwrap_or(text);
-        return whole.parse().ok().filter(|it| *it <= REVISION_MAX);
+        return whole
+            .parse()
+            .ok()
+            .filter(|revision| *revision <= REVISION_MAX);
     }
     parse_time_us(text, zone).ok().or_else(|| {
-        let by_format = times.and_then(|it| it.format.as_ref()?.read(text).ok());
+        let by_format = times.and_then(|times| times.format.as_ref()?.read(text).ok());
         by_format.or(without_format(text).ok())?.microseconds(zone)
     })
 }
 
 fn problem(what: &'static str, column: &str, value: &Value<'_>, why: &'static str) -> Problem {
-    let text = value.spelt().ok().filter(|it| !it.is_empty());
-    let text = text.map(|it| shown(it) + " ").unwrap_or_default();
+    let text = value.spelt().ok().filter(|text| !text.is_empty());
+    let text = text.map(|text| shown(text) + " ").unwrap_or_default();
     Problem::Cell(what, format!("{text}of {}", shown(column)), why)
 }

@@ -74,7 +74,7 @@ pub(crate) fn layout(
     let may_be_json = options.format.is_none();
     let mut candidates: Vec<_> = allowed(options)
         .into_iter()
-        .map(|it| (it, Vec::new()))
+        .map(|delimiter| (delimiter, Vec::new()))
         .collect();
     let (mut offset, mut line, mut searched) = (0, rows.lines, 0);
     let mut fields = None;
@@ -89,11 +89,12 @@ pub(crate) fn layout(
             candidates = vec![(options.delimiter.unwrap_or(delimiter), Vec::new())];
         } else if content
             .iter()
-            .any(|it| !it.is_ascii_whitespace() && !DELIMITERS.contains(it))
+            .any(|byte| !byte.is_ascii_whitespace() && !DELIMITERS.contains(byte))
         {
             searched += 1;
             if options.no_header {
-                let delimiters: Vec<u8> = candidates.iter().map(|(it, _)| *it).collect();
+                let delimiters: Vec<u8> =
+                    candidates.iter().map(|(delimiter, _)| *delimiter).collect();
                 return without_header(text, &delimiters, rows).map(Some);
             }
             if let Some((names, separator)) = directives::fields(content, line) {
@@ -206,7 +207,9 @@ fn try_header(
     if rows.names_nothing() {
         let end = line_end(text, offset)?;
         let bytes = &text.buffered()[offset..end];
-        candidates.sort_by_key(|(it, _)| std::cmp::Reverse(memchr_iter(*it, bytes).count()));
+        candidates.sort_by_key(|(delimiter, _)| {
+            std::cmp::Reverse(memchr_iter(*delimiter, bytes).count())
+        });
     }
     for (delimiter, above) in candidates {
         let mut record = Record {
@@ -272,8 +275,8 @@ fn without_header(
             Err((problem, _)) => fault = problem.to_string(),
         }
     }
-    let numbers = rows.wanted.iter().flat_map(|it| parts(it));
-    let numbers = numbers.filter_map(|it| it.parse().ok());
+    let numbers = rows.wanted.iter().flat_map(|column| parts(column));
+    let numbers = numbers.filter_map(|part| part.parse().ok());
     let needed: usize = numbers.max().unwrap_or(1);
     let fitting = readings
         .iter()

@@ -10,7 +10,7 @@ pub(super) fn fields(line: &[u8], number: u64) -> Option<(Record, u8)> {
     let (start, rest) = line.split_at_checked("#Fields:".len())?;
     let is_start = start.eq_ignore_ascii_case(b"#Fields:") || start == b"#fields\t";
     let names = is_start.then(|| rest.trim_ascii())?;
-    let separator = b"\t,".iter().find(|it| names.contains(it));
+    let separator = b"\t,".iter().find(|separator| names.contains(separator));
     let separator = separator.copied().unwrap_or(b' ');
     let mut record = Record {
         line: number,

@@ -56,8 +56,11 @@ pub(crate) fn not_found<'r>(
     rows: &Rows<'_>,
 ) -> ReadError {
     let likeliest = records.max_by_key(|record| {
-        let wanted = rows.wanted.iter().flat_map(|it| parts(it).chain([*it]));
-        let names = wanted.filter(|it| record.cells().any(|cell| is_named(cell, it)));
+        let wanted = rows
+            .wanted
+            .iter()
+            .flat_map(|column| parts(column).chain([*column]));
+        let names = wanted.filter(|name| record.cells().any(|cell| is_named(cell, name)));
         let names = names.count();
         (
             names,
@@ -98,16 +101,18 @@ impl Header {
         let header = Self::named(record, rows)?;
         let cells = &header.places.cells;
         let first = cells.first().copied().unwrap_or_default();
-        let is_row = |it: &&Record| {
-            it.len() == header.width && cells.iter().all(|&at| !it.cell(at).is_empty())
+        let is_row = |earlier: &&Record| {
+            earlier.len() == header.width && cells.iter().all(|&at| !earlier.cell(at).is_empty())
         };
         let upwards = above.iter().rev().zip((1..record.line).rev());
         let attached = upwards
-            .take_while(|(it, line)| it.line == *line && is_row(it))
+            .take_while(|(earlier, line)| earlier.line == *line && is_row(earlier))
             .count();
         // A single matching name may be a value, such as the country code ID.
         let may_be_value = header.wanted.len() == 1
-            && above.last().is_some_and(|it| it.filled().count() > 1)
+            && above
+                .last()
+                .is_some_and(|previous| previous.filled().count() > 1)
             && (has_numbers(record) || record.cell(first) != header.wanted[0].as_bytes());
         let attached = if rows.names_nothing() { 0 } else { attached };
         if attached > if may_be_value { 0 } else { ROW_LIKE_TITLES_MAX } {
@@ -256,7 +261,8 @@ impl Header {
         if record.line == self.record.line + 1 {
             // One dash is a value, except in Markdown, whose lines begin with the delimiter.
             let least = 1 + usize::from(!record.cell(0).is_empty());
-            let is_rule = |it: &[u8]| it.len() >= least && it.iter().all(|it| b"-+:".contains(it));
+            let is_rule =
+                |cell: &[u8]| cell.len() >= least && cell.iter().all(|byte| b"-+:".contains(byte));
             return record.filled().all(is_rule);
         }
         let ends = [" row)", " rows)", " affected)"];

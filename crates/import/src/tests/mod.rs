@@ -44,14 +44,18 @@ fn options(words: &str) -> Options {
             "quotes" => {
                 options.quotes = Quotes::ALL
                     .into_iter()
-                    .find(|it| it.name() == value)
+                    .find(|quotes| quotes.name() == value)
                     .unwrap()
             }
             "no-header" => options.no_header = true,
             "skip" => options.skip_lines = value.parse().unwrap(),
             "delimiter" => options.delimiter = Some(parse_delimiter(value).unwrap()),
             "encoding" => options.encoding = Some(parse_encoding(value).unwrap()),
-            "format" => options.format = Format::ALL.into_iter().find(|it| it.name() == value),
+            "format" => {
+                options.format = Format::ALL
+                    .into_iter()
+                    .find(|format| format.name() == value)
+            }
             "time" => {
                 options.time = Some(TimeOptions {
                     column: value.into(),
@@ -115,7 +119,7 @@ fn events_of(input: Input<'_>, part: Option<&Part>, words: &str) -> Vec<String> 
             Event::Invalid { line, problem, .. } => Some(format!("{line}: {problem}")),
             Event::Warning { line, kind, .. } => Some(format!("{line}? {kind:?}")),
             Event::Member(name) => Some(format!("> {name}")),
-            Event::Detected(it) if words.contains("detected") => Some(it.to_string()),
+            Event::Detected(detected) if words.contains("detected") => Some(detected.to_string()),
             Event::Detected(_) | Event::Checking | Event::End { .. } => None,
         });
         Ok(())

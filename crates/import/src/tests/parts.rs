@@ -38,7 +38,7 @@ fn events_below(dir: &tempfile::TempDir, below: &str, words: &str) -> Vec<String
         Ok(parts) => parts.iter().flat_map(of_part).collect(),
         Err(error) => vec![format!("! {error}")],
     };
-    told.iter().map(|it| it.replace(&root, "")).collect()
+    told.iter().map(|line| line.replace(&root, "")).collect()
 }
 
 /// An archive whose members are not compressed.

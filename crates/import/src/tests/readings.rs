@@ -29,9 +29,14 @@ pub(super) fn told(reading: &Reading<'_>) -> String {
     let mut text = format!("{}@{}", reading.id, reading.tenant);
     text.extend((reading.time_ms).map(|ms| format!(" {:+}", ms - 1_746_100_800_000)));
     for value in reading.values {
-        text += &value.map_or(" _".to_owned(), |it| format!(" {it}"));
+        text += &value.map_or(" _".to_owned(), |amount| format!(" {amount}"));
     }
-    text.extend(reading.dimensions.iter().map(|it| format!(" [{it}]")));
+    text.extend(
+        reading
+            .dimensions
+            .iter()
+            .map(|dimension| format!(" [{dimension}]")),
+    );
     text.extend((reading.revision > 0).then(|| format!(" r{}", reading.revision)));
     text
 }

@@ -107,7 +107,11 @@ fn the_rows_may_be_in_the_only_array_of_an_object() {
 #[test]
 fn the_array_of_a_row_is_not_read() {
     let inner = r#""all":[{"id":"x","tenant":"b","at":1746100800,"user":{"id":"x"}}]"#;
-    let lines = |own: &[&str]| own.iter().map(|it| format!("{{{it}{inner}}}\n")).collect();
+    let lines = |own: &[&str]| {
+        own.iter()
+            .map(|fields| format!("{{{fields}{inner}}}\n"))
+            .collect()
+    };
     let (null, valid) = (r#""id":null,"#, r#""id":"u","#);
     for (own, words, told) in [
         (

@@ -50,7 +50,7 @@ impl Epoch {
     /// Like `after`, to the millisecond. A true 23:59:59.999 stays in its day; a drifted midnight
     /// rounds up.
     fn exactly_after(self, days: f64) -> Option<DateTime> {
-        let ms = Some(days * DAY_SECONDS * 1e3).filter(|it| it.is_finite())?;
+        let ms = Some(days * DAY_SECONDS * 1e3).filter(|ms| ms.is_finite())?;
         let next_second = (ms / 1e3).ceil() * 1e3;
         let ms = match ms.round() {
             nearest if (nearest - ms).abs() <= ERROR_MS_MAX => nearest,
@@ -70,7 +70,7 @@ impl Epoch {
     pub(super) fn read(self, text: &str) -> Option<DateTime> {
         let is_number = text
             .bytes()
-            .all(|it| matches!(it, b'0'..=b'9' | b'.' | b','));
+            .all(|byte| matches!(byte, b'0'..=b'9' | b'.' | b','));
         let days = is_number.then(|| text.replace(',', ".").parse().ok());
         self.after(days.flatten()?)
     }

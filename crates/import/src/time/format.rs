@@ -113,8 +113,9 @@ impl TimeFormat {
         let Form::Pattern { pattern, .. } = &self.form else {
             return false;
         };
-        let is_of_date =
-            |it: &char| MONTHS.contains(it) || YEARS.contains(it) || "de".contains(*it);
+        let is_of_date = |letter: &char| {
+            MONTHS.contains(letter) || YEARS.contains(letter) || "de".contains(*letter)
+        };
         let places = directives(pattern).filter(|(_, letter)| is_of_date(letter));
         let places = places.map(|(place, _)| place);
         let Some(date) = places.reduce(|first, last| first.start..last.end) else {
@@ -167,12 +168,13 @@ impl TimeFormat {
         else {
             return Err("it is no pattern".to_owned());
         };
-        let parse = |pattern: &str| strtime::parse(pattern, text).map_err(|it| cause(&it));
+        let parse = |pattern: &str| strtime::parse(pattern, text).map_err(|error| cause(&error));
         let Some(place) = zone else {
             return Ok((parse(pattern)?, is_utc.then_some(Zone::Utc)));
         };
         let (before, after) = (&pattern[..place.start], &pattern[place.end..]);
-        let (_, start) = BrokenDownTime::parse_prefix(before, text).map_err(|it| cause(&it))?;
+        let (_, start) =
+            BrokenDownTime::parse_prefix(before, text).map_err(|error| cause(&error))?;
         let word = zone_word(text.get(start..).unwrap_or_default(), after);
         let parts = parse(&format!("{before}{}{after}", word.replace('%', "%%")))?;
         match Zone::read(word) {
@@ -186,8 +188,9 @@ impl TimeFormat {
 fn directives(format: &str) -> impl Iterator<Item = (Range<usize>, char)> {
     let mut letters = format.char_indices();
     std::iter::from_fn(move || {
-        let (start, _) = letters.find(|(_, it)| *it == '%')?;
-        let (last, letter) = letters.find(|(_, it)| it.is_ascii_alphabetic() || *it == '%')?;
+        let (start, _) = letters.find(|(_, letter)| *letter == '%')?;
+        let (last, letter) =
+            letters.find(|(_, letter)| letter.is_ascii_alphabetic() || *letter == '%')?;
         Some((start..last + 1, letter))
     })
 }
@@ -196,7 +199,8 @@ fn directives(format: &str) -> impl Iterator<Item = (Range<usize>, char)> {
 /// year-day-month, so `2025-13-01` is a typo.
 pub(super) fn swapped(format: &str) -> Option<String> {
     let letters = directives(format).map(|(_, letter)| letter);
-    let order = Vec::from_iter(letters.filter(|it| YEARS.contains(it) || "mde".contains(*it)));
+    let order =
+        Vec::from_iter(letters.filter(|letter| YEARS.contains(letter) || "mde".contains(*letter)));
     if matches!(order[..], ['F', ..] | ['Y' | 'y', 'm', ..]) {
         return None;
     }
@@ -219,9 +223,9 @@ pub(super) fn swapped(format: &str) -> Option<String> {
 fn zone_word<'t>(text: &'t str, after: &str) -> &'t str {
     let is_end: fn(char) -> bool = match after.as_bytes() {
         // JavaScript writes the zone's full name in parentheses.
-        [b')', ..] => |it| it == ')',
-        [b'%', b'z' | b':', ..] => |it| !it.is_ascii_alphabetic(),
-        _ => |it| !it.is_ascii_alphanumeric() && !"/_+-:".contains(it),
+        [b')', ..] => |letter| letter == ')',
+        [b'%', b'z' | b':', ..] => |letter| !letter.is_ascii_alphabetic(),
+        _ => |letter| !letter.is_ascii_alphanumeric() && !"/_+-:".contains(letter),
     };
     text.split(is_end).next().unwrap_or_default()
 }
@@ -233,7 +237,7 @@ fn names_utc(format: &str) -> bool {
     while let Some(letter) = letters.next() {
         if letter == '%' {
             // Skips the flags and the letter of the directive.
-            letters.find(|it| it.is_ascii_alphabetic() || *it == '%');
+            letters.find(|next| next.is_ascii_alphabetic() || *next == '%');
         }
         literal.push(letter.to_ascii_uppercase());
     }
@@ -268,7 +272,13 @@ fn cause(error: &jiff::Error) -> String {
     let text = text.trim_start_matches("strptime parsing failed: ");
     let letters = text.chars().take(CHARS_MAX);
     letters
-        .map(|it| if matches!(it, ' '..='~') { it } else { '?' })
+        .map(|letter| {
+            if matches!(letter, ' '..='~') {
+                letter
+            } else {
+                '?'
+            }
+        })
         .collect()
 }
 
@@ -276,5 +286,5 @@ fn cause(error: &jiff::Error) -> String {
 pub(super) fn begins_with(date: &str, text: &str) -> bool {
     let parts = BrokenDownTime::parse_prefix(date, text).ok();
     let date = parts.and_then(|(parts, _)| parts.to_date().ok());
-    date.is_some_and(|it| LIKELY_YEARS.contains(&it.year()))
+    date.is_some_and(|date| LIKELY_YEARS.contains(&date.year()))
 }

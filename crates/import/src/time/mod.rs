@@ -60,7 +60,7 @@ impl<'a> Times<'a> {
     pub(crate) fn new(options: &'a TimeOptions, is_fine: bool) -> Self {
         Self {
             zone: options.zone.as_ref(),
-            format: options.format.clone().map(|it| it.fine_if(is_fine)),
+            format: options.format.clone().map(|format| format.fine_if(is_fine)),
             swapped: options.format.as_ref().and_then(TimeFormat::swapped),
             has_local: false,
             now: Timestamp::now().as_second(),
@@ -90,7 +90,7 @@ impl<'a> Times<'a> {
     /// Counts the days of `--time-format excel` from the day 0 of a workbook.
     #[cfg_attr(not(feature = "xlsx"), expect(dead_code, reason = "text has no day 0"))]
     pub(crate) fn set_epoch(&mut self, epoch: Epoch) {
-        self.format = self.format.take().map(|it| it.in_workbook(epoch));
+        self.format = self.format.take().map(|format| format.in_workbook(epoch));
     }
 
     /// The name of the zone, if no time needed it. An unused UTC is not reported: it is how such
@@ -103,19 +103,21 @@ impl<'a> Times<'a> {
     /// Whether a text would have a valid date if day and month were swapped in the format.
     pub(crate) fn fits_swapped(&self, text: &str) -> bool {
         let is_valid = |format: &Option<TimeFormat>| {
-            let read = format.as_ref().and_then(|it| it.read(text).ok());
-            read.is_some_and(|it| event_quarter(it.roughly(), self.now).is_ok())
+            let read = format.as_ref().and_then(|format| format.read(text).ok());
+            read.is_some_and(|moment| event_quarter(moment.roughly(), self.now).is_ok())
         };
-        let has_date = |it: &Option<TimeFormat>| it.as_ref().is_some_and(|it| it.has_date(text));
+        let has_date = |format: &Option<TimeFormat>| {
+            format.as_ref().is_some_and(|format| format.has_date(text))
+        };
         is_valid(&self.swapped) && !is_valid(&self.format)
             || has_date(&self.swapped) && !has_date(&self.format)
     }
 
     pub(crate) fn of_text(&mut self, text: &str) -> Dated {
         let dated = match &self.format {
-            Some(format) => format.read(text).and_then(|it| self.resolve(it)),
+            Some(format) => format.read(text).and_then(|moment| self.resolve(moment)),
             None if is_rounded(text) => Err(TimeFault::Rounded),
-            None => match without_format(text).and_then(|it| self.resolve(it)) {
+            None => match without_format(text).and_then(|moment| self.resolve(moment)) {
                 Ok((ms, None)) if looks_like_ticks(text, self.now) => {
                     Ok((ms, Some(Warning::Ticks)))
                 }
@@ -128,7 +130,9 @@ impl<'a> Times<'a> {
 
     /// Suggests the formats that fit `text`, if any. `20250501` is also a Unix time, but too early.
     fn with_formats(&self, fault: TimeFault, text: &str) -> TimeFault {
-        let is_number = text.bytes().all(|it| it.is_ascii_digit() || it == b'.');
+        let is_number = text
+            .bytes()
+            .all(|byte| byte.is_ascii_digit() || byte == b'.');
         // After a valid time without a format, no single format would fit all rows.
         if self.has_text || fault != TimeFault::Form && !is_number {
             return fault;
@@ -178,7 +182,7 @@ pub(crate) fn without_format(text: &str) -> Result<Moment, TimeFault> {
 /// Whether `text`, as a spreadsheet's serial date, is a valid event time.
 pub(crate) fn is_serial(text: &str, now: i64) -> bool {
     let civil = Epoch::OF_1900.read(text);
-    civil.is_some_and(|it| event_quarter(Moment::Local(it).roughly(), now).is_ok())
+    civil.is_some_and(|civil| event_quarter(Moment::Local(civil).roughly(), now).is_ok())
 }
 
 /// Parses the times that `POST /events` accepts, also without an offset or a time of day.

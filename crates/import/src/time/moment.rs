@@ -59,7 +59,10 @@ impl Moment {
         let (seconds, nanoseconds) = match self {
             Self::Instant(seconds, nanoseconds) => (seconds, nanoseconds),
             Self::Local(civil) => (in_zone(civil, zone?).ok()?.0, civil.subsec_nanosecond()),
-            Self::Abbreviated(civil, it) => (it.instant(civil, zone?)?, civil.subsec_nanosecond()),
+            Self::Abbreviated(civil, abbreviation) => (
+                abbreviation.instant(civil, zone?)?,
+                civil.subsec_nanosecond(),
+            ),
         };
         let whole = seconds.checked_mul(1_000_000)?;
         u64::try_from(whole.checked_add(i64::from(nanoseconds) / 1_000)?).ok()
@@ -193,6 +196,8 @@ pub(super) fn in_zone(
 
 /// Formats as alternatives on a command line.
 pub(crate) fn as_flags(formats: &[String]) -> String {
-    let flags = formats.iter().map(|it| format!("--time-format '{it}'"));
+    let flags = formats
+        .iter()
+        .map(|pattern| format!("--time-format '{pattern}'"));
     flags.collect::<Vec<_>>().join(" or ")
 }

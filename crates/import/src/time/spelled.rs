@@ -92,7 +92,7 @@ impl Written {
         let mut written = Self::default();
         // JavaScript's `(Central European Time)`, or Java's `[Europe/Berlin]`.
         let noted = text.strip_suffix([')', ']']);
-        let (text, note) = match noted.and_then(|it| it.split_once(['(', '['])) {
+        let (text, note) = match noted.and_then(|text| text.split_once(['(', '['])) {
             Some((text, note)) => (text, Some(note)),
             None => (text, None),
         };
@@ -113,7 +113,7 @@ impl Written {
     fn date(&mut self, text: &str) -> Option<()> {
         let text = text.trim_end();
         let before_t = text.strip_suffix(['T', 't']);
-        let before_t = before_t.filter(|it| it.ends_with(|last: char| last.is_ascii_digit()));
+        let before_t = before_t.filter(|date| date.ends_with(|last: char| last.is_ascii_digit()));
         let text = before_t.unwrap_or(text);
         let words = text.split([' ', '-', '/', '.', ',', ':', '@', '_']);
         let mut numbers = Vec::new();
@@ -165,7 +165,7 @@ impl Written {
     }
 
     fn word_after_clock(&mut self, word: &str) -> Option<()> {
-        let is = |names: [&str; 2]| names.iter().any(|it| it.eq_ignore_ascii_case(word));
+        let is = |names: [&str; 2]| names.iter().any(|name| name.eq_ignore_ascii_case(word));
         match digits(word) {
             (year, "") => self.year(year),
             _ if is(["am", "a.m."]) => once(&mut self.is_afternoon, false),
@@ -222,7 +222,7 @@ fn clock_at(text: &str) -> Option<usize> {
 fn named(names: &str, word: &str) -> Option<i8> {
     let begins = |name: &str| {
         name.get(..word.len())
-            .is_some_and(|it| it.eq_ignore_ascii_case(word))
+            .is_some_and(|prefix| prefix.eq_ignore_ascii_case(word))
     };
     let mut numbered = names.split(' ').zip(1..);
     numbered.find_map(|(name, number)| (word.len() >= 3 && begins(name)).then_some(number))

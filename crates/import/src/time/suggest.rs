@@ -92,19 +92,25 @@ impl Candidate {
 
 /// Replaces the slashes in the format `date` with the separator that `text` uses.
 fn separated_like(text: &str, date: &str) -> String {
-    let separator = text.chars().find(|it| "/.-".contains(*it)).unwrap_or('/');
+    let separator = text
+        .chars()
+        .find(|character| "/.-".contains(*character))
+        .unwrap_or('/');
     date.replace('/', separator.encode_utf8(&mut [0; 4]))
 }
 
 /// Whether a text has one of [`COMMON_DATES`] and one of [`COMMON_TIMES`].
 pub(super) fn is_common(text: &str) -> bool {
-    let dates = COMMON_DATES.split('|').map(|it| separated_like(text, it));
+    let dates = COMMON_DATES
+        .split('|')
+        .map(|date| separated_like(text, date));
     dates.filter(|date| begins_with(date, text)).any(|date| {
         // Without separators, the rest of a year would pass for an hour.
         let is_apart = |time: &&str| !time.contains("%H%M") || date == "%Y%m%d";
         let mut times = COMMON_TIMES.split('|').filter(is_apart);
         times.any(|time| {
-            strtime::parse(format!("{date}{time}"), text).is_ok_and(|it| it.to_datetime().is_ok())
+            strtime::parse(format!("{date}{time}"), text)
+                .is_ok_and(|parts| parts.to_datetime().is_ok())
         })
     })
 }
@@ -119,12 +125,12 @@ pub(crate) fn fitting(text: &str) -> Vec<Candidate> {
         for time in TIMES.iter().chain(hours) {
             for zone in ZONES
                 .iter()
-                .filter(|it| it.is_empty() || time.contains(':'))
+                .filter(|zone| zone.is_empty() || time.contains(':'))
             {
                 let format = TimeFormat::of_pattern(&format!("{date}{time}{zone}"));
                 if format
                     .read(text)
-                    .is_ok_and(|it| !is_chance(&format, it, text))
+                    .is_ok_and(|moment| !is_chance(&format, moment, text))
                 {
                     let date = date.clone();
                     all.push(Candidate { format, date });
@@ -142,21 +148,26 @@ fn is_chance(format: &TimeFormat, read: Moment, text: &str) -> bool {
     let (format, Moment::Local(civil)) = (format.as_str(), read) else {
         return false;
     };
-    let is_as_long = || strtime::format(format, civil).is_ok_and(|it| it.len() == text.len());
+    let is_as_long =
+        || strtime::format(format, civil).is_ok_and(|written| written.len() == text.len());
     let has_whole_clock = || text.ends_with(&civil.strftime("%H.%M").to_string());
     format.contains(' ') != text.contains(' ')
         || format.ends_with("%H.%M") && !has_whole_clock()
-        || JOINED.iter().any(|it| format.contains(it)) && !is_as_long()
+        || JOINED.iter().any(|joined| format.contains(joined)) && !is_as_long()
 }
 
 /// The first format for each way to read the date.
 pub(crate) fn simplest<'c>(candidates: impl IntoIterator<Item = &'c Candidate>) -> Vec<String> {
-    let order = |it: &Candidate| it.date.replace(|it: char| !it.is_ascii_alphabetic(), "");
+    let order = |candidate: &Candidate| {
+        candidate
+            .date
+            .replace(|character: char| !character.is_ascii_alphabetic(), "")
+    };
     let mut firsts: Vec<&Candidate> = Vec::new();
     for candidate in candidates {
-        if firsts.iter().all(|it| order(it) != order(candidate)) {
+        if firsts.iter().all(|first| order(first) != order(candidate)) {
             firsts.push(candidate);
         }
     }
-    Vec::from_iter(firsts.iter().map(|it| it.format.as_str().to_owned()))
+    Vec::from_iter(firsts.iter().map(|first| first.format.as_str().to_owned()))
 }

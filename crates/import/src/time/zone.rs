@@ -67,7 +67,9 @@ impl Zone {
         }
         let length = word.bytes().take_while(u8::is_ascii_alphabetic).count();
         let (letters, rest) = word.split_at(length);
-        let is_utc = UTC_NAMES.iter().any(|it| it.eq_ignore_ascii_case(letters));
+        let is_utc = UTC_NAMES
+            .iter()
+            .any(|name| name.eq_ignore_ascii_case(letters));
         match rest {
             "" if is_utc => Some(Self::Utc),
             "" => Abbreviation::new(letters).map(Self::Abbreviated),
@@ -97,7 +99,10 @@ impl Zone {
 
 fn offset(text: &str) -> Option<Offset> {
     let digits = text.strip_prefix(['+', '-'])?;
-    if !digits.bytes().all(|it| it.is_ascii_digit() || it == b':') {
+    if !digits
+        .bytes()
+        .all(|byte| byte.is_ascii_digit() || byte == b':')
+    {
         return None;
     }
     let (hours, minutes) = match digits.split_once(':') {
