@@ -41,10 +41,12 @@ pub(crate) fn names_of<'a>(
 ) -> Vec<&'a str> {
     let wanted = rows.wanted[index];
     let is_single = !matches!(rows.options.role(index), Role::Id | Role::Time);
-    match is_single || !wanted.contains(',') || has(wanted) || rows.path.has(wanted) {
-        _ if index == 0 && rows.options.has_id_from_row() => Vec::new(),
-        true => vec![wanted],
-        false => parts(wanted).collect(),
+    if index == 0 && rows.options.has_id_from_row() {
+        Vec::new()
+    } else if is_single || !wanted.contains(',') || has(wanted) || rows.path.has(wanted) {
+        vec![wanted]
+    } else {
+        parts(wanted).collect()
     }
 }
 

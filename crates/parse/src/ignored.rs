@@ -130,10 +130,12 @@ fn kind(name: &str, json: &str, measures: &[&str]) -> Option<(bool, Sign)> {
 /// An RFC 3339 date is a time under any field name. Other values need a time-like name.
 fn time_sign(name: &str, text: &str) -> Option<Sign> {
     let is_time_word = |word| is_among(word, &TIME_NAMES) || is_among(word, &TIME_WORDS);
-    let sign = match is_among(name.trim_start_matches(['@', '_']), &TIME_NAMES) {
-        true => Sign::Name,
-        false if words(name).any(is_time_word) => Sign::Word,
-        false => Sign::Value,
+    let sign = if is_among(name.trim_start_matches(['@', '_']), &TIME_NAMES) {
+        Sign::Name
+    } else if words(name).any(is_time_word) {
+        Sign::Word
+    } else {
+        Sign::Value
     };
     let is_time = matches!(parse_time(text), Ok(_) | Err(TimeError::NoOffset))
         || (sign > Sign::Value && could_be_time(text));

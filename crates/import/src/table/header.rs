@@ -229,11 +229,14 @@ impl Header {
         if record.is_blank() || self.wanted.is_empty() {
             return Ok(record.is_blank());
         }
-        let kind = match names_all(record, &self.wanted) {
-            true => self.judge(record, rows.has_any),
-            false if self.is_decoration(record) => return Ok(true),
-            false if self.has_name_as_value(record) => Kind::Suspect,
-            false => return Ok(false),
+        let kind = if names_all(record, &self.wanted) {
+            self.judge(record, rows.has_any)
+        } else if self.is_decoration(record) {
+            return Ok(true);
+        } else if self.has_name_as_value(record) {
+            Kind::Suspect
+        } else {
+            return Ok(false);
         };
         let text = record.names().join(",");
         match kind {
