@@ -215,7 +215,10 @@ macro_rules! sent_alone {
 sent_alone! {
     ContainsQuery, |_| CONTAINS_PATH;
     ListQuery, |_| LIST_PATH;
-    UsageQuery, |it| if it.shape() == Shape::Plain { USAGE_PATH } else { SHAPED_USAGE_PATH };
+    UsageQuery, |query| match query.shape() {
+        Shape::Plain => USAGE_PATH,
+        _ => SHAPED_USAGE_PATH,
+    };
     MeterQuery, |query| match query.question.page() {
         Some(page) if page.aggregate.is_hashed() => HASHED_METERS_PATH,
         None if matches!(query.question, MeterQuestion::ById(..)) => HASHED_METERS_PATH,

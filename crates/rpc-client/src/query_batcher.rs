@@ -179,7 +179,10 @@ async fn ask(
     to: Recipient,
     group: Vec<(CounterName, Request<CountsQuery>)>,
 ) -> Result<Vec<CountsResult>, RequestFailure> {
-    let queries: Vec<_> = group.iter().map(|(_, it)| it.query.clone()).collect();
+    let queries: Vec<_> = group
+        .iter()
+        .map(|(_, request)| request.query.clone())
+        .collect();
     let (path, body) = match to {
         Recipient::Counter => {
             let requests = group.into_iter().map(|(_, request)| request);
@@ -190,7 +193,7 @@ async fn ask(
     let sent = Sent::Post(body.into());
     let CountsAnswers(answers) = address.ask(path, sent, ANSWER_GRACE).await?;
     let mut both = queries.iter().zip(&answers);
-    let fit = both.all(|(query, answer)| answer.as_ref().map_or(true, |it| query.fits(it)));
+    let fit = both.all(|(query, answer)| answer.as_ref().map_or(true, |answer| query.fits(answer)));
     if !fit || queries.len() != answers.len() {
         return Err(RequestFailure::mismatch());
     }

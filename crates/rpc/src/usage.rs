@@ -63,10 +63,10 @@ struct Unchecked {
 impl TryFrom<Unchecked> for UsageQuery {
     type Error = &'static str;
 
-    fn try_from(it: Unchecked) -> Result<Self, Self::Error> {
-        let query = Self::new(it.tenants, it.period, it.measure);
+    fn try_from(fields: Unchecked) -> Result<Self, Self::Error> {
+        let query = Self::new(fields.tenants, fields.period, fields.measure);
         let query = query.ok_or("tenants are too many, or do not ascend")?;
-        let query = query.asked_by(it.key).shaped(it.shape);
+        let query = query.asked_by(fields.key).shaped(fields.shape);
         query.ok_or("the shape does not suit the query")
     }
 }

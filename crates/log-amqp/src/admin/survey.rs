@@ -28,21 +28,27 @@ pub async fn survey_counters(
     listening.map_err(|_| OperatorError::Broker("no announcements are received".to_owned()))?;
     sleep(options.presence_interval * LISTEN_INTERVALS).await;
     let nodes = Arc::clone(&presence.nodes().borrow());
-    let heard = nodes.values().map(|it| Arc::clone(&it.announcement));
-    let (counters, others): (Vec<_>, Vec<_>) = heard.partition(|it| it.role == Role::Counter);
-    if counters.iter().any(|it| it.complete && !it.is_arriving()) {
+    let heard = nodes.values().map(|node| Arc::clone(&node.announcement));
+    let (counters, others): (Vec<_>, Vec<_>) = heard.partition(|node| node.role == Role::Counter);
+    if counters
+        .iter()
+        .any(|counter| counter.complete && !counter.is_arriving())
+    {
         return Ok(counters);
     }
-    let placed = options.layout.iter().flat_map(|it| it.replicas_now.iter());
-    let placed = placed.filter(|it| it.prefix == options.prefix);
-    let named = others.iter().flat_map(|it| &it.named);
+    let placed = options
+        .layout
+        .iter()
+        .flat_map(|layout| layout.replicas_now.iter());
+    let placed = placed.filter(|replica| replica.prefix == options.prefix);
+    let named = others.iter().flat_map(|coordinator| &coordinator.named);
     let mut silent = BTreeSet::from_iter(named.filter_map(|name| CounterName::new(name)));
-    silent.extend(placed.map(|it| it.name.clone()));
+    silent.extend(placed.map(|replica| replica.name.clone()));
     if silent.is_empty() {
         let why = "no coordinator tells which counters there are";
         return Err(OperatorError::Refused(why.to_owned()));
     }
-    silent.retain(|name| counters.iter().all(|it| it.name != name.as_str()));
+    silent.retain(|name| counters.iter().all(|counter| counter.name != name.as_str()));
     if !silent.is_empty() {
         let (link, mut broker) = connect(&options, "survey").await?;
         let checked = refuse_started(&mut broker, silent).await;

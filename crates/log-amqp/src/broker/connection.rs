@@ -99,7 +99,10 @@ pub(crate) async fn publish_to_exchanges(
     bytes: &[u8],
 ) -> Result<(), BrokerError> {
     let channel = confirming_channel(connection).await?;
-    for exchange in exchanges.iter().map(|it| ShortString::from(it.as_str())) {
+    for exchange in exchanges
+        .iter()
+        .map(|name| ShortString::from(name.as_str()))
+    {
         let properties = BasicProperties::default().with_delivery_mode(PERSISTENT);
         let (key, options) = (ShortString::default(), BasicPublishOptions::default());
         let published = channel.basic_publish(exchange, key, options, bytes, properties);

@@ -70,7 +70,11 @@ impl Broker {
 
     /// A channel that operations share, one at a time.
     pub(crate) async fn channel(&mut self) -> Result<Channel, BrokerError> {
-        if let Some(channel) = self.channel.as_ref().filter(|it| it.status().connected()) {
+        if let Some(channel) = self
+            .channel
+            .as_ref()
+            .filter(|channel| channel.status().connected())
+        {
             return Ok(channel.clone());
         }
         let channel = self.fresh_channel().await?;

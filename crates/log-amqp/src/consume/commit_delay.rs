@@ -51,8 +51,11 @@ mod tests {
             let delay = CommitDelay::new(partitions, prefetch);
             delay.with_unacknowledged(batches).as_millis()
         };
-        assert_eq!([1, 8, 64].map(|it| delay_ms(it, 64, 1)), [25, 40, 100]);
-        assert_eq!([32, 33].map(|it| delay_ms(16, 64, it)), [80, 5]);
+        assert_eq!(
+            [1, 8, 64].map(|partitions| delay_ms(partitions, 64, 1)),
+            [25, 40, 100]
+        );
+        assert_eq!([32, 33].map(|batches| delay_ms(16, 64, batches)), [80, 5]);
         assert_eq!(delay_ms(16, 1, 1), 5);
     }
 }

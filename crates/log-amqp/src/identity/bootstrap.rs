@@ -174,7 +174,7 @@ async fn inspect(
     for (name, is_named) in named
         .iter()
         .map(|name| (name, true))
-        .chain(others.map(|it| (it, false)))
+        .chain(others.map(|name| (name, false)))
     {
         facts.push(CounterFacts {
             name: name.clone(),

@@ -43,11 +43,11 @@ pub(crate) async fn marked(broker: &mut Broker) -> Result<u8, BrokerError> {
 /// this coordinator publishes to; others may know more.
 fn awaited(nodes: &Nodes, queues: &BTreeSet<CounterName>, now: Instant) -> Vec<String> {
     let agrees = |node: &Announcement| node.wire_version >= VERSION_READ_MAX;
-    let coordinators = || coordinators_alive(nodes, now).map(|it| &it.announcement);
+    let coordinators = || coordinators_alive(nodes, now).map(|node| &node.announcement);
     let reached = coordinators().flat_map(|node| node.reaches.iter().flatten());
     let mut names: BTreeSet<&str> = queues.iter().map(CounterName::as_str).collect();
     names.extend(reached.map(String::as_str));
-    for node in nodes.values().map(|it| &it.announcement) {
+    for node in nodes.values().map(|node| &node.announcement) {
         if node.role == Role::Counter && !node.is_unmet && agrees(node) {
             names.remove(node.name.as_str());
         }
@@ -105,7 +105,7 @@ impl FormatKeeper {
         // While no announcement arrives, no time passes: a coordinator may be unheard, not gone.
         let now = nodes
             .values()
-            .map(|it| it.seen_at)
+            .map(|node| node.seen_at)
             .max()
             .ok_or(Vec::new())?;
         let awaited = awaited(nodes, queues, now);

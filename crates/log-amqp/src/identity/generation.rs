@@ -104,9 +104,9 @@ impl QueueContent {
             ..Self::default()
         };
         for message in messages {
-            found.last = message.map(|it| it.generation).or(found.last);
+            found.last = message.map(|message| message.generation).or(found.last);
             match message {
-                Some(message) if kept.is_some_and(|it| it.generation == message.generation) => {
+                Some(message) if kept.is_some_and(|kept| kept.generation == message.generation) => {
                     found.own = true;
                 }
                 Some(GenerationMessage {

@@ -254,7 +254,7 @@ impl TakenMessages {
         let messages = self
             .taken
             .iter()
-            .map(|it| GenerationMessage::decode(&it.data));
+            .map(|delivery| GenerationMessage::decode(&delivery.data));
         messages.collect()
     }
 

@@ -158,8 +158,11 @@ pub(crate) async fn stored_changes(
 /// which a wrong name looks like, it is an error, and may change.
 async fn check_new(broker: &mut Broker, layout: &Layout) -> Result<Option<String>, BrokerError> {
     let stored = stored_changes(broker, layout).await?;
-    let new = layout.replicas_now.iter().filter(|it| it.since > stored);
-    let mut not_begun: BTreeSet<usize> = new.clone().map(|it| it.since).collect();
+    let new = layout
+        .replicas_now
+        .iter()
+        .filter(|replica| replica.since > stored);
+    let mut not_begun: BTreeSet<usize> = new.clone().map(|replica| replica.since).collect();
     for replica in new {
         let (names, name) = (Names::of_prefix(&replica.prefix), &replica.name);
         let removed = names.marker(&Marker::Removed(name.clone()));

@@ -45,7 +45,8 @@ impl Policy {
     /// Whether it can do harm, also in combination with another one.
     pub(super) fn is_suspect(&self) -> bool {
         let overflow = self.definition.get("overflow");
-        !harmful(&self.definition).is_empty() || overflow.is_some_and(|it| it != "reject-publish")
+        !harmful(&self.definition).is_empty()
+            || overflow.is_some_and(|mode| mode != "reject-publish")
     }
 
     /// A filter for the API's list of queues that leaves those of `queues` that match the pattern.
@@ -66,8 +67,10 @@ impl Policy {
 /// The settings for a queue of type `kind`: those of one policy, overridden by one operator policy.
 pub(super) fn effective(layers: &[Vec<Policy>], queue: &str, kind: &str) -> Value {
     let chosen = layers.iter().filter_map(|policies| {
-        let applying = policies.iter().filter(|it| it.applies_to(queue, kind));
-        let first = applying.max_by_key(|it| (it.priority, it.is_suspect()))?;
+        let applying = policies
+            .iter()
+            .filter(|policy| policy.applies_to(queue, kind));
+        let first = applying.max_by_key(|policy| (policy.priority, policy.is_suspect()))?;
         first.definition.as_object().cloned()
     });
     Value::Object(chosen.flatten().collect())

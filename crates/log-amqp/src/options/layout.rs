@@ -50,7 +50,11 @@ impl Layout {
     pub(crate) fn named_after(&self, changes: usize, own: &str) -> Option<NamedCounters> {
         let mut division = self.division.clone();
         division.counters = division.counters.after(changes);
-        let mut prefixes: Vec<&String> = self.replicas_now.iter().map(|it| &it.prefix).collect();
+        let mut prefixes: Vec<&String> = self
+            .replicas_now
+            .iter()
+            .map(|replica| &replica.prefix)
+            .collect();
         prefixes.dedup();
         let (mut replicas, mut former) = (Vec::new(), Vec::new());
         let partitions = division.partitioning.all().zip(prefixes);
@@ -67,8 +71,8 @@ impl Layout {
                 former.push(counter.in_partition(partition, since)?);
             }
         }
-        let counters = replicas.iter().filter(|it| it.prefix == own);
-        let counters: Vec<_> = counters.map(|it| it.name.clone()).collect();
+        let counters = replicas.iter().filter(|replica| replica.prefix == own);
+        let counters: Vec<_> = counters.map(|replica| replica.name.clone()).collect();
         let layout = Some(Self {
             prefix: self.prefix.clone(),
             division,

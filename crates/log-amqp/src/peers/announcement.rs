@@ -139,10 +139,10 @@ impl ServiceClaim {
     /// The claim of a store. One that was admitted has a generation.
     #[must_use]
     pub fn of(origin: &Origin, status: StoreStatus) -> Self {
-        let identified = origin.restored.filter(|it| it.is_identified);
+        let identified = origin.restored.filter(|backup| backup.is_identified);
         Self {
             service: origin.service.clone(),
-            backup_ms: identified.map(|it| it.taken_at_ms),
+            backup_ms: identified.map(|backup| backup.taken_at_ms),
             arriving: origin.restored.is_some() && status.generation.is_none(),
             complete: status.complete,
         }

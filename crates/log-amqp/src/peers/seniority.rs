@@ -13,7 +13,7 @@ use headcount_model::{is_senior_replica, is_younger_replica};
 /// it is complete; `None` if no coordinator that is alive at `now` tells of a move.
 #[must_use]
 pub fn may_be_bypassed(nodes: &Nodes, replica: &str, now: Instant) -> Option<String> {
-    coordinators_alive(nodes, now).find_map(|it| bypassed_at(&it.announcement, replica))
+    coordinators_alive(nodes, now).find_map(|node| bypassed_at(&node.announcement, replica))
 }
 
 /// Why a snapshot of `peer` can't make counter `own` complete; `None` if it can.
@@ -38,12 +38,12 @@ fn bypassed_at(coordinator: &Announcement, replica: &str) -> Option<String> {
     let has_looked = named.iter().all(|name| reaches.contains(name));
     let mut leaving = former
         .iter()
-        .filter(|it| !has_looked || reaches.contains(it));
+        .filter(|name| !has_looked || reaches.contains(name));
     let all = named.iter().chain(leaving.clone());
     if is_senior_replica(replica, all, named.len()) {
         return None;
     }
-    let Some(former) = leaving.find(|it| is_younger_replica(replica, it)) else {
+    let Some(former) = leaving.find(|name| is_younger_replica(replica, name)) else {
         return Some(format!(
             "{replica} is still joining, and may not have got all batches"
         ));

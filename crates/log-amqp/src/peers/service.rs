@@ -21,8 +21,10 @@ const RELAYED_MAX: usize = 16;
 fn present(nodes: &Nodes) -> impl Iterator<Item = &Announcement> {
     let fresh = nodes
         .values()
-        .filter(|it| it.seen_at.elapsed() < CLAIM_AGE_MAX);
-    fresh.map(|it| &*it.announcement).filter(|it| !it.is_unmet)
+        .filter(|node| node.seen_at.elapsed() < CLAIM_AGE_MAX);
+    fresh
+        .map(|node| &*node.announcement)
+        .filter(|announcement| !announcement.is_unmet)
 }
 
 /// The present claims among `nodes`: of counters, and of those that coordinators hear.
@@ -59,7 +61,7 @@ impl AcrossPartitions {
         let mut heard = self.heard.lock();
         for node in nodes
             .values()
-            .filter(|it| it.announcement.role == Role::Counter)
+            .filter(|node| node.announcement.role == Role::Counter)
         {
             let claim = node.announcement.services.first();
             if let Some(claim) = claim.filter(|_| !node.announcement.is_unmet) {
@@ -109,7 +111,7 @@ pub(crate) fn relate(own: &ServiceClaim, taken_at_ms: u64, heard: &[ServiceClaim
     }
     let restored = heard
         .iter()
-        .find(|it| it.backup_ms.is_some() && !is_own(it));
+        .find(|claim| claim.backup_ms.is_some() && !is_own(claim));
     if let Some(other) = restored.filter(|_| own.backup_ms.is_some()) {
         return Relation::Contradicts(other.service.clone());
     }

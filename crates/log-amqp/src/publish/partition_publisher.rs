@@ -69,7 +69,11 @@ impl PartitionPublisher {
     async fn channel(&mut self) -> Channel {
         let mut failures = 0;
         loop {
-            if let Some(channel) = self.channel.as_ref().filter(|it| it.status().connected()) {
+            if let Some(channel) = self
+                .channel
+                .as_ref()
+                .filter(|channel| channel.status().connected())
+            {
                 return channel.clone();
             }
             wait_before(failures).await;
@@ -98,7 +102,7 @@ impl PartitionPublisher {
             .publishing
             .declared
             .subscribe()
-            .wait_for(|it| *it)
+            .wait_for(|declared| *declared)
             .await;
         let mut connection = self.publishing.connection.clone();
         let connected = connection.wait_for(Option::is_some).await;

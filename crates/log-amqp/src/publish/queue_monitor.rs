@@ -126,7 +126,7 @@ impl QueueMonitor {
             let version = formats::marked(broker).await?;
             set(
                 &self.publishing.status,
-                |it| &mut it.agreement.version,
+                |status| &mut status.agreement.version,
                 version,
             );
         }
@@ -148,7 +148,7 @@ impl QueueMonitor {
         let nodes = Arc::clone(&nodes.borrow());
         let queues = self.publishing.targets.borrow().clone();
         let agreement = keeper.keep(broker, known, &nodes, &queues).await?;
-        set(status, |it| &mut it.agreement, agreement);
+        set(status, |status| &mut status.agreement, agreement);
         Ok(())
     }
 
@@ -236,8 +236,13 @@ impl QueueMonitor {
             return Err(why);
         };
         let (mut nodes, since) = (nodes.clone(), Instant::now());
-        let replaced = || stored.counters.iter().filter(|it| !counters.contains(it));
-        let heard = nodes.wait_for(|nodes| replaced().all(|it| is_heard(nodes, it, since)));
+        let replaced = || {
+            stored
+                .counters
+                .iter()
+                .filter(|name| !counters.contains(name))
+        };
+        let heard = nodes.wait_for(|nodes| replaced().all(|name| is_heard(nodes, name, since)));
         let are_heard = matches!(timeout(REPLACED_WAIT, heard).await, Ok(Ok(_)));
         // A refusal is not final: another coordinator may just have stored the change.
         if !are_heard || self.declare_for(&stored, broker).await?.is_err() {
@@ -253,7 +258,11 @@ impl QueueMonitor {
         }
         self.take(stored, broker);
         // Before the first batch, because reads must count on the counters that get it.
-        set(&self.publishing.status, |it| &mut it.named, self.named());
+        set(
+            &self.publishing.status,
+            |status| &mut status.named,
+            self.named(),
+        );
         self.report_declared(broker).await
     }
 

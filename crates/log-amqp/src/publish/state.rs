@@ -130,7 +130,7 @@ impl Publishing {
         let mut by_all = counters.clone();
         for partition in self.options.partitioning.all() {
             let by_it = reached.get(&partition);
-            by_all.retain(|counter| by_it.is_some_and(|it| it.contains(counter)));
+            by_all.retain(|counter| by_it.is_some_and(|counters| counters.contains(counter)));
         }
         set(&self.status, |status| &mut status.reached, by_all);
     }

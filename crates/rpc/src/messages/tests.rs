@@ -108,7 +108,8 @@ fn usage_query() -> impl Strategy<Value = UsageQuery> {
     let measure = prop_oneof![Just(Measure::Distinct), Just(Measure::New)];
     let tenants = prop::collection::btree_set(tenant(), 0..4);
     let key = prop::option::of("[a-z]{1,8}");
-    let rolling = (1..4_u16).prop_map(|it| Shape::Rolling(it.try_into().expect("positive")));
+    let rolling =
+        (1..4_u16).prop_map(|window| Shape::Rolling(window.try_into().expect("positive")));
     let shape = prop_oneof![Just(Shape::Plain), Just(Shape::Cohorts), rolling];
     let parts = (tenants, boundaries, measure, key, shape);
     parts.prop_map(|(tenants, mut boundaries, measure, key, shape)| {

@@ -208,9 +208,12 @@ async fn require_everywhere(broker: &mut Broker) -> Result<(), BrokerError> {
     let options = Arc::clone(&broker.options);
     let mut has_told_all = options.across_partitions.has_told_all.lock().await;
     if !*has_told_all {
-        let replicas = options.layout.iter().flat_map(|it| it.replicas_now.iter());
+        let replicas = options
+            .layout
+            .iter()
+            .flat_map(|layout| layout.replicas_now.iter());
         let prefixes = replicas
-            .map(|it| &*it.prefix)
+            .map(|replica| &*replica.prefix)
             .chain([&*options.prefix])
             .collect();
         require(broker, RESTORED_EPOCH, prefixes).await?;
