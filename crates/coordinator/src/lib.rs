@@ -46,7 +46,7 @@ pub use write::{Receipt, WriteError};
 /// Limits of a coordinator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CoordinatorOptions {
-    /// Encoded size of a batch, in bytes. A batch takes no further post that would exceed it.
+    /// Maximum encoded size of a batch, in bytes. Only the first post of a batch may exceed it.
     pub batch_bytes_max: usize,
     /// Limits on admitted posts that are not durable yet.
     pub admission: AdmissionLimits,
@@ -56,13 +56,13 @@ pub struct CoordinatorOptions {
     /// Maximum number of concurrent strong reads. Each one waits for a barrier and queries every
     /// counter.
     pub strong_reads_max: usize,
-    /// Maximum number of epochs of the read floor that a query carries. A longer floor is compared
-    /// with the position of a counter by the coordinator.
+    /// Maximum number of read-floor epochs sent with a query. If the floor is longer, the
+    /// coordinator compares it with the counter's position locally instead.
     pub floor_sent_epochs_max: usize,
 }
 
 impl CoordinatorOptions {
-    /// A value of `floor_sent_epochs_max` with which such a query has 300 kilobytes.
+    /// A value of `floor_sent_epochs_max` that limits a query to about 300 kilobytes.
     pub const FLOOR_SENT_EPOCHS_MAX: usize = 4_096;
 
     /// Maximum of `accept_timeout`. A coordinator that was silent may acknowledge a post late, and
@@ -154,8 +154,8 @@ impl Coordinator {
         self.inner.writer.admission.lock().log = state;
     }
 
-    /// Sets which batch formats the log may carry; at first, all. Posts that need others are
-    /// rejected.
+    /// Sets which batch formats the log may carry (initially all). A post that needs a newer format
+    /// is rejected.
     pub fn set_agreement(&self, agreement: Agreement) {
         self.inner.writer.admission.lock().agreement = agreement;
     }
@@ -178,8 +178,8 @@ impl Coordinator {
         self.inner.writer.shutdown.close();
     }
 
-    /// Adds a counter or replaces it: a new address or a new incarnation comes as a new object.
-    /// With `configured`, its name counts as a configured one.
+    /// Adds a counter, or replaces its `replica` handle after its address or incarnation changed.
+    /// If `configured` is set, `name` is also added to the configured names.
     pub fn set_member(&self, name: &str, replica: Arc<dyn Replica>, configured: bool) {
         self.inner.members.set_member(name, replica, configured);
     }
@@ -207,16 +207,16 @@ impl Coordinator {
         self.inner.members.counters().await
     }
 
-    /// The counters without a URL: one in this process, and those that were not seen yet. Their
-    /// state needs no request to another node.
+    /// The counters without a URL: the in-process counter, and counters not seen yet. Makes no
+    /// request to another node.
     pub async fn local_counters(&self) -> Vec<CounterInfo> {
         self.inner.members.local_counters().await
     }
 
-    /// Queries all counters until one of them is `wanted`; waits for the others only if it is none.
+    /// Queries all counters concurrently, and returns as soon as one satisfies `wanted`.
     ///
     /// # Errors
-    /// All counters, if none is `wanted`.
+    /// The state of every counter, if none satisfies `wanted`.
     pub async fn find_counter(
         &self,
         wanted: impl Fn(&CounterInfo) -> bool,
@@ -224,14 +224,14 @@ impl Coordinator {
         self.inner.members.find_counter(wanted).await
     }
 
-    /// Records which former counters still get batches: their queues grow, also if they are dead.
-    /// This is for observation only.
+    /// Records which former counters still receive batches: their queues grow even if the counters
+    /// are dead. This is for observation only.
     pub fn note_leaving(&self, names: Vec<String>) {
         *self.inner.members.leaving.lock() = names;
     }
 
     /// Sets which former counters may still have a queue. A strong read needs a counter that held
-    /// the partition before these began to leave.
+    /// the partition before the former counters began to leave.
     pub fn set_former(&self, names: Vec<String>) {
         *self.inner.members.former.lock() = names;
     }
@@ -248,9 +248,10 @@ impl Coordinator {
         member_set.names().into_iter().map(str::to_owned).collect()
     }
 
-    /// Returns the tenants that grow fastest, as the counter reports them whose number of new items
-    /// is the median: one that lags reports fewer, and one that catches up reports old ones. `None`
-    /// if no counter answers.
+    /// Returns the fastest-growing tenants, or `None` if no counter answers.
+    ///
+    /// Uses the counter with the median number of new items, because a lagging counter reports too
+    /// few, and a counter that is catching up reports old items as new.
     pub async fn growth(&self) -> Option<Growth> {
         self.inner.members.growth().await
     }
@@ -281,7 +282,7 @@ impl Coordinator {
         self.inner.writer.partitioning
     }
 
-    /// Answers a query, as of one moment.
+    /// Answers a query from a single point in time.
     ///
     /// # Errors
     /// If no counter answers in time, or too many reads are waiting.
@@ -298,7 +299,7 @@ impl Coordinator {
     /// counters work.
     ///
     /// # Errors
-    /// If they do not answer within `timeout`. The caller may retry.
+    /// If the log or a majority does not answer within `timeout`. The caller may retry.
     pub async fn start(&self, timeout: Duration) -> Result<(), ReadError> {
         self.inner.reader.start(timeout).await
     }

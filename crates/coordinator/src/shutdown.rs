@@ -77,8 +77,8 @@ impl Shutdown {
         }
     }
 
-    /// How a task ends that can no longer append. After a fatal error the task is done, because
-    /// that error was already reported.
+    /// The exit status of a task that can no longer append. After a fatal error the task ends
+    /// normally, because that error was already reported.
     pub(crate) fn without_log(&self) -> Ended {
         if self.is_fatal() {
             Ended::Done

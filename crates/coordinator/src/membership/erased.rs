@@ -1,7 +1,8 @@
-//! The erased tenants, as far as a coordinator knows them. All its partitions share them.
+//! A coordinator's cache of erased tenants, shared by all partitions.
 //!
-//! Invariant: a name is here only if its mark may be durable in some partition. Counts never depend
-//! on this knowledge: counters drop the items of an erased tenant whoever accepted them.
+//! Invariant: a name is cached only if its mark (tombstone) may be durable in some partition.
+//! Counts never depend on the cache: counters drop the items of an erased tenant, whichever
+//! coordinator accepted them.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -13,29 +14,30 @@ use super::member::Member;
 use headcount_model::{ErasedTenants, TenantName};
 use headcount_rpc::{QueryError, erased_tenants};
 
-/// The most digests that are remembered. A set whose digest is forgotten is only listed again.
+/// Maximum number of cached digests. Evicting a digest only costs fetching its set again.
 const DIGESTS_MAX: usize = 1_024;
 
-/// See the module documentation.
+/// The tenants that this coordinator knows or suspects to be erased.
 #[derive(Default)]
 pub(crate) struct KnownErased {
-    /// Spares the posts of a service without erasures the lock.
+    /// Lets posts skip the lock if no tenant was ever erased.
     has_any: AtomicBool,
     tenants: RwLock<Arc<ErasedTenants>>,
-    /// Those of `tenants` whose mark no log has acknowledged and no counter has shown.
+    /// The subset of `tenants` whose mark is unconfirmed: no log has acknowledged it and no counter
+    /// has reported it.
     doubtful: Mutex<BTreeSet<TenantName>>,
-    /// The digests of sets that `tenants` includes without doubt, the latest first.
+    /// Digests of tenant sets that are known to be confirmed subsets of `tenants`, newest first.
     included: Mutex<VecDeque<u64>>,
     /// Held while a counter's list is read, and while a name is removed.
     listing: tokio::sync::Mutex<()>,
     /// The names that are being reopened, or whose marks are being completed.
     pub reopening: Mutex<BTreeSet<TenantName>>,
-    /// Grows before a reopening drops its first mark, and after it has dropped its last.
+    /// Incremented before a reopening drops its first mark, and again after it drops the last.
     pub reopenings: AtomicU64,
 }
 
 impl KnownErased {
-    /// The tenants; `None` if there never was one.
+    /// The erased tenants, confirmed or not; `None` if no tenant was ever erased.
     #[inline]
     pub(crate) fn get(&self) -> Option<Arc<ErasedTenants>> {
         let has_any = self.has_any.load(Ordering::Acquire);
@@ -83,7 +85,7 @@ impl KnownErased {
         }
     }
 
-    /// Removes a name of which no store has a mark any more.
+    /// Removes a name once no store has its mark any more.
     pub(crate) async fn remove(&self, name: &TenantName) {
         let _listing = self.listing.lock().await;
         Arc::make_mut(&mut self.tenants.write()).remove(name);
@@ -103,8 +105,9 @@ impl KnownErased {
         digest != 0 && !self.included.lock().contains(&digest)
     }
 
-    /// Adds these tenants. If that fails or is dropped, the counter is not asked again before its
-    /// next answer, so that one which has died delays one read only.
+    /// Fetches the erased tenants of `member` and adds them to the cache. After a failure or a
+    /// cancellation there is no retry until the counter's next answer, so that a dead counter
+    /// delays only one read.
     pub(crate) async fn learn_from(&self, member: &Member) -> Result<(), QueryError> {
         let _listing = self.listing.lock().await;
         if !self.lacks_some_of(member) {
@@ -118,7 +121,7 @@ impl KnownErased {
     }
 }
 
-/// Forgets the digest of a counter when it is dropped, unless an answer has brought another one.
+/// Clears a counter's `erased_digest` on drop, unless an answer has changed it meanwhile.
 struct Asked<'a>(&'a Member, u64);
 
 impl Drop for Asked<'_> {

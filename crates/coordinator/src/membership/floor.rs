@@ -13,20 +13,20 @@ use headcount_rpc::{ColdPages, Coverage, Revision};
 /// How a state of a counter differs from the floor.
 #[derive(Clone)]
 pub(crate) struct Difference {
-    /// The state.
+    /// The revision of the counter that was compared.
     pub revision: Revision,
-    /// The epochs in which it has more.
+    /// The epochs in which the counter has more than the floor.
     pub beyond: Requirement,
-    /// The epochs in which it has less, up to a limit.
+    /// The epochs in which the counter has less than the floor, up to a limit.
     pub lacking: Requirement,
-    /// Whether it lacks more than these.
+    /// Whether `lacking` was truncated at the limit.
     pub lacks_more: bool,
 }
 
-/// A comparison. It is kept with its counter: reads that time out continue each other's work, and
-/// later reads use the result.
+/// A resumable comparison of a counter's position with the floor. It is cached per counter, so that
+/// a read can resume the work of a read that timed out, and later reads reuse the result.
 pub(crate) struct Comparison {
-    /// The floor that is compared.
+    /// The digest of the floor being compared.
     pub(crate) floor: EpochsDigest,
     pub(crate) found: Difference,
     /// The cold epochs that are still to be compared.
@@ -38,7 +38,7 @@ pub(crate) struct Comparison {
 }
 
 impl Comparison {
-    /// Begins with an answer that has a whole position.
+    /// Starts a comparison from an answer that contains the counter's whole position.
     pub(crate) fn new(whole: Coverage, floor: &Floor, lacking_max: usize) -> Self {
         let cold = whole.cold.as_deref().copied().unwrap_or_default();
         let differs = floor.digest_without(&whole.covered) != cold;
@@ -62,7 +62,8 @@ impl Comparison {
         }
     }
 
-    /// Compares the next page with its part of the floor; with `None`, no page has the rest.
+    /// Compares the next page of cold epochs with the matching range of the floor. `None` ends the
+    /// comparison: the counter has no cold epochs in the remaining range.
     pub(crate) fn add(&mut self, page: Option<Requirement>, floor: &Floor) {
         let page = page.unwrap_or_default();
         let last = page.last_epoch();
@@ -99,28 +100,30 @@ impl Difference {
     }
 }
 
-/// What every exact answer must cover, apart from what was shown since. It has one entry for every
-/// incarnation of any coordinator, so reads do not carry it. A counter that covered it once covers
-/// it for the rest of its incarnation.
+/// The batches that every exact answer must cover, in addition to batches shown to clients since
+/// the last raise.
+///
+/// The floor has an entry for every incarnation of every coordinator, too many to send with each
+/// read. A counter that has covered the floor once covers it for the rest of its incarnation.
 #[derive(Default)]
 pub(crate) struct Floor {
-    /// How often it was raised.
+    /// How many times the floor was raised.
     pub number: u64,
-    /// What the startup read found, and what raises added.
+    /// The batches found by the startup read or added by raises.
     pub batches: Requirement,
-    /// What the last raise added.
+    /// The batches added by the last raise.
     pub raised: Requirement,
-    /// Empty in a new floor: it is computed at its first use.
+    /// The digest of `batches`, computed lazily.
     pub digest: OnceLock<EpochsDigest>,
 }
 
 impl Floor {
-    /// The digest of all its epochs.
+    /// The digest of all epochs of the floor.
     pub(crate) fn digest(&self) -> EpochsDigest {
         *self.digest.get_or_init(|| EpochsDigest::of(&self.batches))
     }
 
-    /// The digest of its epochs that `named` does not have.
+    /// The digest of the floor's epochs that are not in `named`.
     pub(crate) fn digest_without(&self, named: &Requirement) -> EpochsDigest {
         let mut digest = self.digest();
         for (partition, epoch, _) in named.iter() {

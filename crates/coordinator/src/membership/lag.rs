@@ -7,27 +7,26 @@ use tokio::time::Instant;
 
 use headcount_rpc::Status;
 
-/// Lag from which the log warns of a counter. The alert `HeadcountCounterLagging` has the same
-/// threshold.
+/// Lag at which a warning is logged. The alert `HeadcountCounterLagging` has the same threshold.
 const BEHIND_MS: u64 = 60_000;
 
 /// Lag below which a counter has caught up again.
 const CAUGHT_UP_MS: u64 = 5_000;
 
-/// What was last seen of one counter's progress.
+/// The last observed progress of one counter.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct LagClock {
-    /// The number of batches that it has applied.
+    /// The number of batches that the counter has applied.
     applied: u64,
-    /// How far it said last that it is behind, in milliseconds.
+    /// The lag that the counter last reported, in milliseconds.
     told_ms: u64,
-    /// When it was first seen with that number of batches.
+    /// When the current value of `applied` was first seen.
     since: Option<Instant>,
-    /// Whether it fell behind and has not caught up since.
+    /// Whether the counter fell behind and has not caught up since.
     is_behind: bool,
 }
 
-/// A change that the log reports.
+/// A transition that is worth logging.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LagChange {
     FellBehind,
@@ -43,8 +42,8 @@ impl LagClock {
         self.told_ms = status.lag_ms;
     }
 
-    /// The lag at `now` in milliseconds, if batches wait in the queue since `waits_since`. `None`
-    /// if none wait and no status was ever seen.
+    /// The lag at `now`, in milliseconds. `waits_since` is when the counter's queue became
+    /// non-empty. Returns `None` if the queue is empty and no status was ever seen.
     pub(crate) fn lag_ms(&self, waits_since: Option<Instant>, now: Instant) -> Option<u64> {
         match (waits_since, self.since) {
             (None, None) => None,
@@ -98,7 +97,7 @@ mod tests {
         assert_eq!(clock.lag_ms(Some(after(590)), after(600)), Some(10_000));
         clock.note(&status(8), after(610));
         assert_eq!(clock.lag_ms(Some(after(590)), after(611)), Some(1_000));
-        // It has applied all that it received. Whether more waits, only its queue tells.
+        // The counter has applied all that it received. Only the queue length reveals a backlog.
         let idle = Status {
             lag_ms: 0,
             ..status(8)

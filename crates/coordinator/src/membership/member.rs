@@ -18,13 +18,13 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a request waits for the status of a counter, which may just have hung. Health checks
 /// time out after a second or less.
 const STATUS_WAIT: Duration = Duration::from_millis(250);
-/// The same for a counter that did not answer maintenance.
+/// Replaces `STATUS_WAIT` for a counter that failed the last maintenance poll.
 const STATUS_AGAIN_WAIT: Duration = Duration::from_millis(40);
 
-/// What an answer of a counter showed about its current incarnation: it covered the floor.
+/// Evidence, from one of its answers, that a counter's current incarnation covers the floor.
 #[derive(Clone)]
 pub(crate) struct KnownLife {
-    /// Which floor.
+    /// The `Floor::number` of the floor that was covered.
     pub floor: u64,
     /// The state that the answer described. Later answers name only the epochs that changed since.
     pub revision: Revision,
@@ -37,13 +37,15 @@ pub(crate) struct Member {
     pub name: String,
     pub replica: Arc<dyn Replica>,
     known: Mutex<Option<KnownLife>>,
-    /// The last comparison of its position with the floor. Locked while pages of it are read.
+    /// The last comparison of the counter's position with the floor. Locked while pages of cold
+    /// epochs are fetched.
     pub comparison: tokio::sync::Mutex<Option<Comparison>>,
-    /// Whether it reported that it has stopped consuming its queue.
+    /// Whether the counter reported that it has stopped consuming its queue.
     halted: AtomicBool,
-    /// Why it did not answer maintenance the last time; `None` if it did.
+    /// The error of the last maintenance poll; `None` if the poll succeeded.
     silence: Mutex<Option<QueryError>>,
-    /// The digest of its erased tenants in its last answer; 0 once they were listed.
+    /// The digest of erased tenants in the counter's last answer. Reset to 0 after an attempt to
+    /// fetch the tenants.
     pub erased_digest: AtomicU64,
 }
 
@@ -60,14 +62,14 @@ impl Member {
         }
     }
 
-    /// The incarnation in which it covered the floor. Within an incarnation its position only
-    /// grows, so it continues to cover the floor.
+    /// The incarnation in which the counter covered the floor. Within an incarnation a position
+    /// only grows, so the counter continues to cover the floor.
     pub(crate) fn known(&self) -> Option<KnownLife> {
         self.known.lock().clone()
     }
 
-    /// Records an answer, if it covers `floor`. The answer names what the counter holds beyond
-    /// that.
+    /// Records an answer if it covers `floor`. `coverage` must name what the counter holds beyond
+    /// the floor.
     pub(crate) fn note(&self, coverage: &Coverage, floor: &Floor) {
         if coverage.has_batches() {
             *self.known.lock() = Some(KnownLife {
@@ -78,18 +80,18 @@ impl Member {
         }
     }
 
-    /// Records which tenants an answer shows to be erased.
+    /// Records an answer's digest of erased tenants.
     #[inline]
     pub(crate) fn note_erased(&self, coverage: &Coverage) {
-        // All reads pass here, and should not write to shared memory.
+        // Every read gets here, so avoid writing to shared memory unless the digest changed.
         let digest = coverage.taken_back.digest;
         if self.erased_digest.load(Ordering::Relaxed) != digest {
             self.erased_digest.store(digest, Ordering::Relaxed);
         }
     }
 
-    /// Its present status. An old failure may be returned, but never an old status: the counter may
-    /// have lost its disk since.
+    /// Queries the counter's status. May return a cached error, but never a cached status: the
+    /// counter may have lost its disk since.
     pub(crate) async fn status(&self) -> Result<Status, QueryError> {
         let silence = self.silence.lock().clone();
         match silence {
@@ -98,8 +100,8 @@ impl Member {
         }
     }
 
-    /// Queries its status for maintenance. Logs when it does not answer any more, and when it does
-    /// again.
+    /// Polls the counter's status for maintenance. Logs when the counter stops or resumes
+    /// answering.
     pub(crate) async fn status_for_maintenance(&self) -> Result<Status, QueryError> {
         let status = self.status_within(STATUS_TIMEOUT, too_slow()).await;
         let silence = status.as_ref().err().cloned();
@@ -115,7 +117,7 @@ impl Member {
         status
     }
 
-    /// Queries its status; returns `error` if it does not answer in time.
+    /// Queries the counter's status; returns `error` on timeout.
     async fn status_within(
         &self,
         timeout: Duration,
@@ -128,13 +130,13 @@ impl Member {
         Ok(status)
     }
 
-    /// Whether it has halted: it falls behind for the rest of its incarnation.
+    /// Whether the counter has halted, and so falls behind for the rest of its incarnation.
     pub(crate) fn is_halted(&self) -> bool {
         self.halted.load(Ordering::Relaxed)
     }
 
-    /// Forgets a state that an answer did not continue. In its next incarnation the counter may
-    /// hold less.
+    /// Forgets that the counter covered the floor at `revision`, after an answer that does not
+    /// continue that revision. A new incarnation may hold less.
     pub(crate) fn forget(&self, revision: Revision) {
         self.known
             .lock()

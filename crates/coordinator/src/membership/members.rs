@@ -1,5 +1,4 @@
-//! The counters that a coordinator knows: those that its configuration names, and those that
-//! discovery found.
+//! The counters that a coordinator knows, from its configuration or from discovery.
 //!
 //! Invariant: a name counts towards the majority as soon as it is known, whether or not its counter
 //! was ever seen, and a majority of all names is also a majority of the configured ones.
@@ -28,18 +27,19 @@ const GROWTH_TIMEOUT: Duration = Duration::from_secs(1);
 /// A counter, as seen by its coordinator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CounterInfo {
-    /// Its name.
+    /// The counter's name.
     pub name: String,
-    /// The partition that it holds; `None` if there is only one.
+    /// The partition that the counter holds; `None` if the cluster has only one.
     pub partition: Option<Partition>,
     /// Its status, or why it cannot be queried.
     pub status: Result<Status, QueryError>,
-    /// Messages in its queue, if it has one and their number is known.
+    /// The length of the counter's queue; `None` if unknown or if there is no queue.
     pub queue_messages: Option<u64>,
     /// Appended batches that it has not applied, as far as known.
     pub lag_batches: Option<u64>,
-    /// How old the last batch was when the counter applied it, in milliseconds, and how long the
-    /// next one has been waiting since, if it waits. Known also while the counter does not answer.
+    /// The lag in milliseconds: the age of the last batch when the counter applied it, or the time
+    /// for which queued batches have waited without progress, whichever is greater. Available even
+    /// while the counter does not answer.
     pub lag_ms: Option<u64>,
     /// Time since its last announcement, in milliseconds.
     pub last_seen_ms_ago: Option<u64>,
@@ -47,16 +47,16 @@ pub struct CounterInfo {
     pub url: Option<String>,
     /// The broker nodes that hold its queue, if this is monitored.
     pub placement: Option<QueuePlacement>,
-    /// Its part in a move of its partition, if it has one.
+    /// The counter's role in a move of its partition, if any.
     pub moving: Option<Moving>,
 }
 
-/// The part of a replica in a move of its partition, by the settings of this coordinator.
+/// A replica's role in a partition move, according to this coordinator's settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Moving {
-    /// The settings do not name it yet.
+    /// The settings do not name the replica yet.
     Joining,
-    /// The settings name others in its place. It ends once they have everything that it has.
+    /// The settings name replacements. The replica stops once they have all its data.
     Leaving,
 }
 
@@ -65,7 +65,7 @@ pub enum Moving {
 pub struct ReportedState {
     /// Messages in its queue.
     pub queue_messages: Option<u64>,
-    /// Since when there are messages in its queue.
+    /// When the queue was first seen non-empty; `None` while it is empty.
     waits_since: Option<Instant>,
     /// When its last announcement was received.
     pub seen_at: Option<Instant>,
@@ -73,7 +73,7 @@ pub struct ReportedState {
     pub url: Option<String>,
     /// The broker nodes that hold its queue.
     pub placement: Option<QueuePlacement>,
-    /// Its part in a move of its partition.
+    /// The counter's role in a move of its partition.
     pub moving: Option<Moving>,
 }
 
@@ -98,10 +98,11 @@ impl MemberSet {
         names.map(String::as_str).collect()
     }
 
-    /// Whether `counters` are more than half of all names, more than half of the configured names,
-    /// and more than half of the names that each other coordinator configures (`others`). Each
-    /// acknowledged batch has a copy for every counter that its coordinator's configuration names,
-    /// so a majority must include a majority of those.
+    /// Whether `counters` form a quorum: more than half of all names, of the configured names, and
+    /// of the names that each other coordinator configures (`others`).
+    ///
+    /// An acknowledged batch has a copy for every counter that its own coordinator configures, so a
+    /// quorum must include a majority of each such set.
     pub(crate) fn has_majority(
         &self,
         counters: &BTreeSet<&str>,
@@ -122,15 +123,16 @@ pub(crate) struct Members {
     member_set: Mutex<Arc<MemberSet>>,
     reported: Mutex<BTreeMap<String, ReportedState>>,
     lags: Mutex<BTreeMap<String, LagClock>>,
-    /// Former counters that still get batches. They are listed, whether or not they are members.
+    /// Former counters that still receive batches. `counters` lists them even if they are not
+    /// members.
     pub leaving: Mutex<Vec<String>>,
-    /// Former counters that may have a queue: all of them, until the log has looked.
+    /// Former counters that may have a queue. Until the log has checked, all former counters.
     pub former: Mutex<Vec<String>>,
-    /// The counters after the last change of the settings. They are listed, too.
+    /// The counters that the latest change of the settings names. `counters` lists them too.
     pub planned: Mutex<Vec<String>>,
     /// All nodes that announce themselves.
     pub neighbours: Mutex<Neighbours>,
-    /// Replaced once, by that of the first partition.
+    /// Replaced once by the first partition's cache, so that all partitions share it.
     pub erased: Mutex<Arc<KnownErased>>,
 }
 
@@ -156,8 +158,9 @@ impl Members {
         Arc::clone(&self.member_set.lock())
     }
 
-    /// Whether one of `counters` got every batch that the queue of a former counter may have. A
-    /// coordinator that missed their move, and is forgotten since, published to no new ones.
+    /// Whether one of `counters` received every batch that a former counter's queue may hold. A
+    /// coordinator that missed the move, and has since been forgotten, published nothing to the new
+    /// counters.
     pub(crate) fn stand_for_former(&self, counters: &BTreeSet<&str>) -> bool {
         let (members, former) = (self.member_set(), self.former.lock());
         let (named, all) = (
@@ -273,7 +276,8 @@ impl Members {
         self.note_lag(&member.name, &status, waits_since);
     }
 
-    /// How far a counter is behind after `status`. Logs when it has fallen behind or caught up.
+    /// Records `status` and returns the counter's lag in milliseconds. Logs when the counter falls
+    /// behind or catches up.
     fn note_lag(
         &self,
         name: &str,

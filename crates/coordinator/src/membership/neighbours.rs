@@ -1,9 +1,9 @@
 //! The other nodes, as known from their announcements: which coordinators may still append their
 //! last batch, and which nodes cannot read a version of the batch format.
 //!
-//! Invariant: a coordinator is presumed gone only after this node has received its own
-//! announcements for [`SILENCE_MAX`] without a break, and none of that coordinator. The clock is
-//! the receive time of announcements: while none are received, no time passes.
+//! Invariant: another coordinator is presumed gone only if it stayed silent while this node
+//! received its own announcements for [`SILENCE_MAX`] without a break. The clock is the receive
+//! time of announcements: while none are received, no time passes.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -46,18 +46,19 @@ pub struct Neighbour {
 /// How a node uses batches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NeighbourRole {
-    /// It appends them, under this epoch; `None` if its release does not report the epoch.
+    /// A coordinator, which appends under this epoch; `None` if its release does not report the
+    /// epoch.
     Appends(Option<Epoch>),
-    /// It reads them, up to this version of the batch format.
+    /// A counter, which reads batch formats up to this version.
     Reads(u8),
 }
 
 /// Why the last batch of an epoch may still arrive.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum MayCome {
-    /// This coordinator submitted it to the log, and the log has not confirmed it.
+    /// This coordinator submitted the batch, and the log has not confirmed it.
     InFlightHere,
-    /// Its coordinator announces itself.
+    /// The epoch's coordinator still announces itself.
     Announced {
         /// URL of that coordinator.
         url: String,
@@ -108,12 +109,14 @@ impl fmt::Display for MayCome {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Neighbours {
     nodes: Vec<Neighbour>,
-    /// The first and the last of this node's own announcements that were received without a break.
+    /// The start and end of the latest unbroken period in which this node received its own
+    /// announcements.
     listening: Option<(Instant, Instant)>,
 }
 
 impl Neighbours {
-    /// Stores all known nodes. The coordinator of the epoch `own` is this one.
+    /// Replaces the list of known nodes. `own` is this coordinator's epoch, which identifies its
+    /// own announcement.
     pub(crate) fn note(&mut self, own: Epoch, nodes: Vec<Neighbour>) {
         let echo = |node: &&Neighbour| node.role == NeighbourRole::Appends(Some(own));
         if let Some(seen_at) = nodes.iter().find(echo).map(|node| node.seen_at) {
@@ -336,8 +339,8 @@ mod tests {
         })
     }
 
-    /// Each batch that it acknowledges has a copy for the counters that it names, so strong reads
-    /// need a majority of them.
+    /// A coordinator publishes each batch to the counters that it names, so strong reads need a
+    /// majority of those counters.
     #[test]
     fn the_names_of_a_coordinator_count_until_it_is_gone() {
         let naming = |name: &str, role, names: &[&str]| Neighbour {
@@ -357,7 +360,8 @@ mod tests {
         assert!(neighbours.named().is_empty());
     }
 
-    /// A counter that a coordinator passes by lacks batches, so it must not be declared complete.
+    /// A counter that some coordinator does not publish to lacks batches, so it must not be
+    /// declared complete.
     #[test]
     fn a_coordinator_that_passes_a_counter_by_is_found_until_it_is_gone() {
         let unknown = node("k1", NeighbourRole::Appends(None), Instant::now());

@@ -1,6 +1,6 @@
 //! Requests about erased tenants to the counters of one partition.
 //!
-//! Invariant: a counter that does not answer is reported, never taken to be done.
+//! Invariant: a counter that does not answer is reported, never assumed to have finished.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,12 +19,12 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 const BARRIER_WAIT: Duration = Duration::from_secs(5);
 
 impl Members {
-    /// Learns the erased tenants that the last answers of the counters have shown.
+    /// Fetches the erased tenants of each counter whose last answer had an unknown digest.
     pub(crate) async fn learn_erased(&self) {
         let (members, known) = (self.member_set(), Arc::clone(&self.erased.lock()));
         for member in members.iter() {
             if known.lacks_some_of(member) {
-                // Boxed, because it is rare and part of reads.
+                // Boxed, so that this rare path does not enlarge the future of a read.
                 let learnt = tokio::time::timeout(LIST_TIMEOUT, known.learn_from(member));
                 if !matches!(Box::pin(learnt).await, Ok(Ok(()))) {
                     tracing::debug!(counter = member.name, "erased tenants were not listed");
@@ -59,7 +59,7 @@ impl Members {
         marks
     }
 
-    /// Whether a counter has the mark of a tenant, or does not tell.
+    /// Whether any counter has the tenant's mark or fails to answer.
     pub(crate) async fn may_have_mark(&self, tenant: &TenantName) -> bool {
         let members = self.member_set();
         let asked = members.iter().map(|it| erased_tenants(&*it.replica));
@@ -67,7 +67,7 @@ impl Members {
         !lists.all(|list| list.is_ok_and(|it| !it.contains(tenant.as_str())))
     }
 
-    /// Sends a request to each known counter, once it has seen `barriers`.
+    /// Sends a request to each known counter, once that counter has applied `barriers`.
     pub(crate) async fn ask_all(
         &self,
         request: &ErasureRequest,
@@ -104,7 +104,8 @@ async fn ask(
         let has_read = member.replica.coverage(requirement).await?.is_full();
         let status = member.replica.status().await?;
         if let Some(problem) = status.problem.as_ref().filter(|_| !has_read) {
-            // The tenants that it knows to be erased may free the space that it waits for.
+            // Purge anyway: the erasures that the counter already knows may free the disk space
+            // that it is waiting for.
             member.replica.erasure(request.clone()).await?;
             return Ok(PurgeProgress::failed(format!(
                 "it takes nothing from its queue, and may not know all erased tenants: {problem}"

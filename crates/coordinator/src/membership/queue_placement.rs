@@ -10,16 +10,16 @@ use std::collections::BTreeSet;
 const MEMBERS_WANTED: usize = 3;
 
 /// The broker nodes that hold the queue of a counter, as last reported by the broker's management
-/// API. If a counter has several queues, this is the one in the worst state.
+/// API. If a counter has several queues, describes the least healthy queue.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct QueuePlacement {
     /// Name of the queue.
     pub queue: String,
     /// Virtual host of the queue.
     pub vhost: String,
-    /// All queues of the counter. A command applies to all of them.
+    /// All queues of the counter. Suggested commands apply to all of them.
     pub queues: Vec<String>,
-    /// What a policy sets for any of them and must not set.
+    /// Unsafe settings that a broker policy applies to any of these queues.
     pub harmful_settings: Vec<String>,
     /// Whether it is a quorum queue.
     pub quorum: bool,
@@ -59,7 +59,7 @@ impl QueuePlacement {
         self.members_warning().or_else(|| self.offline_warning())
     }
 
-    /// A policy for all queues matches this one, too.
+    /// Warns of harmful policy settings. A policy for all queues matches the counter's queues too.
     fn policy_warning(&self, counter: &str) -> Option<String> {
         (!self.harmful_settings.is_empty()).then(|| {
             format!(

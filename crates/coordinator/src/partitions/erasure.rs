@@ -1,7 +1,8 @@
 //! Erasing tenants, purging their keys, and reopening their names.
 //!
-//! Invariant: an erasure is acknowledged once the log of every partition has its mark. A name is
-//! open again only when no partition has the mark, so no acknowledged item meets a former one.
+//! Invariant: an erasure is acknowledged once every partition's log has its mark (the tenant's
+//! tombstone). A name reopens only when no partition has the mark, so a stale mark never hides an
+//! acknowledged item.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -23,27 +24,28 @@ use headcount_rpc::ErasureRequest;
 /// How often a reopening checks whether its purge has ended.
 const REOPEN_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// How often a coordinator of a cluster looks for erasures that some partition lacks, and its
-/// pause after it has found one: counters that are behind show the marks late.
+/// How often a cluster's coordinator looks for marks that some partition lacks. After finding any,
+/// it also waits for `COMPLETION_PAUSE`, because lagging counters report new marks late.
 const COMPLETION_INTERVAL: Duration = Duration::from_secs(1);
 const COMPLETION_PAUSE: Duration = Duration::from_secs(5);
 
-/// The most marks of one post that completes erasures.
+/// Maximum number of marks per post when completing erasures.
 const MARKS_AT_ONCE: usize = 256;
 
 /// Why a tenant is not erased, or not reopened.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum EraseError {
-    /// The mark is not acknowledged. Unless that is a rejection, it may hold in some partitions.
+    /// The mark was not acknowledged. Unless the error is a rejection, the mark may be durable in
+    /// some partitions.
     #[error(transparent)]
     Write(#[from] WriteError),
     /// The limit of erased names is reached.
     #[error("{ERASED_TENANTS_MAX} tenants are erased already, which is the limit")]
     TooMany,
-    /// An earlier request to reopen the name has not ended.
+    /// An earlier request to reopen the name is still running.
     #[error("the tenant is being reopened")]
     Reopening,
-    /// Only a service that runs alone reopens names.
+    /// Only a standalone service can reopen names.
     #[error("a cluster cannot reopen a name, because a counter that was down would erase it again")]
     InCluster,
     /// The purge failed. The tenant stays erased.
@@ -51,19 +53,20 @@ pub enum EraseError {
     Purge(String),
 }
 
-/// How far one counter is with its purge.
+/// The purge progress of one counter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CounterPurge {
-    /// Its name.
+    /// The counter's name.
     pub name: String,
-    /// The partition that it holds; `None` if there is only one.
+    /// The partition that the counter holds; `None` if the cluster has only one.
     pub partition: Option<Partition>,
-    /// Its progress. It has a problem if the counter does not answer.
+    /// The progress. `problem` is also set if the counter does not answer.
     pub progress: PurgeProgress,
 }
 
-/// A mark on its way. Also if its outcome is unknown, or its client has left, the tenant's items
-/// must be refused from then on: counters would drop them.
+/// Guards a mark in flight: on drop, records the tenant as possibly erased. Even if the outcome is
+/// unknown or the client disconnects, the tenant's items must be rejected from then on, because
+/// counters would drop them.
 struct Erasing<'e>(&'e KnownErased, Option<&'e TenantName>);
 
 impl Drop for Erasing<'_> {
@@ -74,7 +77,7 @@ impl Drop for Erasing<'_> {
     }
 }
 
-/// The sole right to drop or to complete the mark of a name.
+/// A per-tenant lock, held while dropping or completing the tenant's mark.
 struct Turn<'t>(&'t KnownErased, &'t TenantName);
 
 impl<'t> Turn<'t> {
@@ -91,16 +94,16 @@ impl Drop for Turn<'_> {
 }
 
 impl PartitionedCoordinator {
-    /// The tenants that are or may be erased; `None` if there never was one. The caller of
-    /// [`write`](Self::write) refuses their items.
+    /// The tenants that are or may be erased; `None` if no tenant ever was. The caller of
+    /// [`write`](Self::write) must reject their items.
     #[inline]
     #[must_use]
     pub fn erased(&self) -> Option<Arc<ErasedTenants>> {
         self.erased.get()
     }
 
-    /// The same, with all that the answers of counters have shown so far, as far as they can be
-    /// listed within seconds. It asks nobody if nothing has changed.
+    /// Like [`erased`](Self::erased), but first fetches the erasures that counters' answers have
+    /// revealed, with a timeout of a few seconds. Makes no request if nothing has changed.
     pub async fn learn_erased(&self) -> Option<Arc<ErasedTenants>> {
         for part in self.parts() {
             part.inner.members.learn_erased().await;
@@ -108,34 +111,36 @@ impl PartitionedCoordinator {
         self.erased()
     }
 
-    /// Whether a tenant is known to be erased durably. After an erasure with an unknown outcome its
-    /// items are refused, but nobody may be told that it is erased: they would not repeat it.
+    /// Whether a tenant is known to be durably erased. After an erasure with an unknown outcome,
+    /// the tenant's items are rejected but this returns `false`: a client that saw the tenant as
+    /// erased would not retry the erasure.
     #[must_use]
     pub fn is_erased(&self, tenant: &str) -> bool {
         self.erased.is_certain(tenant)
     }
 
-    /// Whether the service runs alone, and can therefore [reopen](Self::reopen) names.
+    /// Whether the service is standalone, and can therefore [reopen](Self::reopen) names.
     #[must_use]
     pub fn is_alone(&self) -> bool {
         self.part(Partition(0)).inner.writer.tells_new
     }
 
-    /// A number that changes with each reopening and each start. Copies of partitions that are made
-    /// while it stays the same have no tenant from before and from after its reopening, unless one
-    /// of them has its mark.
+    /// A number that changes with each reopening and each process start. If it stays the same while
+    /// the partitions are copied, the copies do not mix a tenant's data from before and after a
+    /// reopening, unless one of the copies has the tenant's mark.
     #[must_use]
     pub fn reopenings(&self) -> u64 {
         let start = self.part(Partition(0)).inner.writer.epoch.0 as u64;
         start.wrapping_add(self.erased.reopenings.load(Ordering::SeqCst))
     }
 
-    /// Erases a tenant durably. That can be repeated.
+    /// Erases a tenant durably. Idempotent.
     ///
     /// # Errors
     /// [`EraseError::Write`], [`EraseError::TooMany`] or [`EraseError::Reopening`].
     pub async fn erase(&self, tenant: &TenantName) -> Result<Receipt, EraseError> {
-        // In a cluster, only the completion of an erasure takes turns.
+        // A cluster never reopens names: there, the lock only means that an erasure is being
+        // completed.
         if self.is_alone() && self.erased.reopening.lock().contains(tenant) {
             return Err(EraseError::Reopening);
         }
@@ -158,8 +163,8 @@ impl PartitionedCoordinator {
         self.write(vec![mark].into()).await
     }
 
-    /// Completes erasures for as long as it is polled. In a cluster, a coordinator may die between
-    /// two partitions, and a restored partition may come at any time.
+    /// Completes partial erasures in an endless loop. In a cluster, a coordinator may die after
+    /// writing a mark to only some partitions, and a partition may be restored at any time.
     pub async fn keep_completing_erasures(&self) -> Infallible {
         loop {
             tokio::time::sleep(COMPLETION_INTERVAL).await;
@@ -176,8 +181,8 @@ impl PartitionedCoordinator {
         }
     }
 
-    /// Writes the marks again that a partition lacks, because an erasure or a reopening was
-    /// interrupted. Such a tenant is refused, and would keep a part of its count.
+    /// Rewrites the marks that a partition lacks because an erasure or a reopening was interrupted.
+    /// Otherwise such a tenant would keep part of its count while its posts are rejected.
     ///
     /// # Errors
     /// If the marks are not acknowledged.
@@ -185,7 +190,7 @@ impl PartitionedCoordinator {
         self.write_marks(&self.missing_marks().await).await
     }
 
-    /// The erased tenants whose mark no counter of some partition shows.
+    /// The erased tenants whose mark is missing from all counters of at least one partition.
     async fn missing_marks(&self) -> ErasedTenants {
         let mut missing = ErasedTenants::default();
         if !self.several() {
@@ -206,7 +211,7 @@ impl PartitionedCoordinator {
 
     async fn write_marks(&self, tenants: &ErasedTenants) -> Result<(), WriteError> {
         for names in Vec::from_iter(tenants.iter()).chunks(MARKS_AT_ONCE) {
-            // With its turn, a name cannot be reopened between the check and its mark.
+            // The lock prevents a reopening between the check and the write of the mark.
             let turns = Vec::from_iter(names.iter().filter_map(|it| Turn::take(&self.erased, it)));
             let erased = turns.iter().filter(|turn| self.is_erased(turn.1.as_str()));
             let marks = Vec::from_iter(erased.map(|it| TenantItems::mark(it.1, self.partitioning)));
@@ -215,9 +220,11 @@ impl PartitionedCoordinator {
         Ok(())
     }
 
-    /// Gives an erased name back, without items and voids. Returns `false`, and changes nothing, if
-    /// it is not erased. It takes as long as a purge. If the future is dropped, the name may stay
-    /// refused until the next call.
+    /// Makes an erased name usable again, with no items or voids. Returns `false`, and changes
+    /// nothing, if the tenant is not erased.
+    ///
+    /// Takes as long as a purge. If the future is dropped, posts to the tenant may be rejected
+    /// until the next call.
     ///
     /// # Errors
     /// Any [`EraseError`] but `TooMany`.
@@ -247,7 +254,7 @@ impl PartitionedCoordinator {
             request = ErasureRequest::Progress;
             tokio::time::sleep(REOPEN_POLL_INTERVAL).await;
         }
-        // A purge that began after this one failed would hide its problem.
+        // Check the marks themselves: a later purge may have overwritten this purge's error.
         for part in self.parts() {
             if part.inner.members.may_have_mark(tenant).await {
                 let why = problem.unwrap_or_else(|| "it was interrupted".to_owned());
@@ -259,11 +266,11 @@ impl PartitionedCoordinator {
         Ok(true)
     }
 
-    /// Lets every counter begin to remove the keys of erased tenants from its files, once it has
-    /// everything that was acknowledged before.
+    /// Starts a purge on every counter, which removes the keys of erased tenants from its files.
+    /// Each counter first applies everything that was acknowledged before the call.
     ///
     /// # Errors
-    /// If a node is not upgraded, or the log takes no barrier or no mark that a partition lacks.
+    /// If a node is not upgraded, or if appending a barrier or a missing mark fails.
     pub async fn purge(&self) -> Result<Vec<CounterPurge>, WriteError> {
         self.begin_purge(&ErasureRequest::Purge).await
     }
@@ -271,14 +278,14 @@ impl PartitionedCoordinator {
     /// Like [`Self::purge`], and also removes the versions of readings that no longer count.
     ///
     /// # Errors
-    /// The same.
+    /// As for [`Self::purge`].
     pub async fn purge_readings(&self) -> Result<Vec<CounterPurge>, WriteError> {
         self.begin_purge(&ErasureRequest::PurgeReadings).await
     }
 
     async fn begin_purge(&self, request: &ErasureRequest) -> Result<Vec<CounterPurge>, WriteError> {
         self.check_format(VERSION_DELETIONS)?;
-        // The purge may free the space for a mark that a full partition lacks.
+        // Purge even if a full disk rejects a missing mark: the purge may free the space for it.
         let refused = match self.complete_erasures().await {
             Err(error @ (WriteError::DiskFull | WriteError::PartlyRejected)) => Err(error),
             completed => Ok(completed?),
@@ -294,7 +301,7 @@ impl PartitionedCoordinator {
         refused.and(begun).map(|it| self.by_partition(it))
     }
 
-    /// How far each counter is with its last purge.
+    /// The progress of each counter's last purge.
     pub async fn purge_progress(&self) -> Vec<CounterPurge> {
         self.ask_all(&ErasureRequest::Progress).await
     }

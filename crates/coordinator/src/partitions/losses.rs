@@ -1,4 +1,4 @@
-//! Losses in several partitions, for the operator.
+//! Loss plans and loss acceptance across partitions.
 //!
 //! Invariant: each partition accepts only what its own plan lists.
 
@@ -19,7 +19,7 @@ impl PartitionedCoordinator {
     pub async fn loss_plan(&self, timeout: Duration) -> Result<LossPlan, ReadError> {
         let plans = self.each().map(async |(partition, part)| {
             let mut plan = match part.loss_plan(timeout).await {
-                // The others can be repaired meanwhile.
+                // Not an error, so that the other partitions can be repaired meanwhile.
                 Err(ReadError::NoCounter) => LossPlan {
                     silent: part.counter_names(),
                     ..LossPlan::default()
@@ -49,7 +49,8 @@ impl PartitionedCoordinator {
     /// Accepts losses that the last [plan](Self::loss_plan) lists, one partition after the other.
     ///
     /// # Errors
-    /// [`AcceptLossError`]. If an append fails, partitions before that one have accepted theirs.
+    /// [`AcceptLossError`]. If an append fails, earlier partitions have already accepted their
+    /// losses.
     pub async fn accept_loss(
         &self,
         losses: &[Loss],
@@ -72,7 +73,7 @@ impl PartitionedCoordinator {
         });
         let named = named.filter(|(_, losses, counters)| losses.len() + counters.len() > 0);
         let named: Vec<_> = named.collect();
-        // First all of them, so that one that is not in its plan leaves nothing half accepted.
+        // Validate every partition first, so that an unplanned loss leaves nothing half accepted.
         for (part, losses, counters) in &named {
             part.check_planned(losses, counters)?;
         }
@@ -108,7 +109,7 @@ impl PartitionedCoordinator {
     }
 }
 
-/// The losses in a partition, as its coordinator lists them.
+/// The losses of `partition`, renumbered to partition 0 as its own coordinator lists them.
 fn lost_in(partition: Partition, losses: &[Loss]) -> Vec<Loss> {
     let losses = losses.iter().filter(|loss| loss.partition == partition);
     let losses = losses.map(|loss| Loss {
@@ -118,7 +119,7 @@ fn lost_in(partition: Partition, losses: &[Loss]) -> Vec<Loss> {
     losses.collect()
 }
 
-/// Those of `counters` that a coordinator knows.
+/// The subset of `counters` that the partition's coordinator knows.
 fn held_by(part: &Coordinator, counters: &[(CounterName, LossId)]) -> Vec<(CounterName, LossId)> {
     let known = part.counter_names();
     let counters = counters.iter();

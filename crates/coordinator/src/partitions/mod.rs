@@ -1,8 +1,8 @@
-//! The coordinators of all partitions, as one. Each partition is a cluster of its own, with its own
-//! log, counters and coordinator (docs/adr/0020-partitions-are-clusters.md).
+//! A facade over the coordinators of all partitions. Each partition is a cluster of its own, with
+//! its own log, counters and coordinator (docs/adr/0020-partitions-are-clusters.md).
 //!
-//! Invariant: this only divides requests and combines answers. What holds for each partition is
-//! proven there. With one partition, every call is that of its coordinator.
+//! Invariant: this module only splits requests and combines answers; each partition upholds its own
+//! guarantees. With one partition, every call is delegated to that partition's coordinator.
 
 mod erasure;
 mod losses;
@@ -32,22 +32,22 @@ use shared_counts::Rounds;
 #[derive(Clone)]
 pub struct PartitionedCoordinator {
     partitioning: Partitioning,
-    /// By partition. There is at least one.
+    /// Indexed by partition; never empty.
     parts: Arc<[Coordinator]>,
-    /// Places for posts that wait to become durable in any partition.
+    /// One permit per post that waits to become durable, however many partitions it touches.
     places: Arc<Semaphore>,
-    /// Reads of counts that share their queries.
+    /// Coalesces concurrent count reads into shared queries.
     rounds: Arc<Rounds>,
     erased: Arc<KnownErased>,
 }
 
-/// As many places for posts as the coordinator of one partition allows.
+/// A semaphore with as many permits as one partition's limit of waiting posts.
 fn places(part: &Coordinator) -> Arc<Semaphore> {
     let posts_max = part.inner.writer.options.admission.waiting_posts_max;
     Arc::new(Semaphore::new(posts_max.min(Semaphore::MAX_PERMITS)))
 }
 
-/// Lets all partitions share one set of erased tenants, with what each has learnt so far.
+/// Merges the partitions' caches of erased tenants into one shared cache.
 fn share_erased(parts: &[Coordinator]) -> Arc<KnownErased> {
     let mut each = parts.iter().map(|part| part.inner.members.erased.lock());
     let shared = each.next().map(|it| Arc::clone(&it)).unwrap_or_default();
@@ -72,9 +72,9 @@ impl From<Coordinator> for PartitionedCoordinator {
 }
 
 impl PartitionedCoordinator {
-    /// Combines the coordinators of a cluster's partitions, in order. Their epochs must be those of
-    /// one incarnation [in each partition](headcount_model::Epoch::in_partition). `None` if their
-    /// number is not a valid number of partitions.
+    /// Combines the coordinators of a cluster's partitions, in order. Their epochs must be
+    /// [derived](headcount_model::Epoch::in_partition) from the epoch of one incarnation. Returns
+    /// `None` if `parts.len()` is not a valid number of partitions.
     #[must_use]
     pub fn new(parts: Vec<Coordinator>) -> Option<Self> {
         let partitioning = Partitioning::new(u16::try_from(parts.len()).ok()?)?;
@@ -93,7 +93,7 @@ impl PartitionedCoordinator {
         self.partitioning
     }
 
-    /// What [`CounterInfo::partition`] can be.
+    /// The possible values of [`CounterInfo::partition`], in order.
     pub fn partitions(&self) -> impl Iterator<Item = Option<Partition>> {
         let all = self.partitioning.all();
         all.map(|partition| self.several().then_some(partition))
@@ -141,7 +141,7 @@ impl PartitionedCoordinator {
         self.parts.iter().find_map(Coordinator::unasked_end)
     }
 
-    /// The state of the log, which is as good as that of the worst partition.
+    /// The combined state of the logs: each field has its worst value in any partition.
     #[must_use]
     pub fn log_state(&self) -> LogState {
         let states = self.parts.iter().map(Coordinator::log_state);
@@ -174,7 +174,7 @@ impl PartitionedCoordinator {
         metrics::gauge!(telemetry::POSTS_WAITING).set(posts as f64);
         metrics::gauge!(telemetry::POSTS_WAITING_BYTES).set(bytes as f64);
         if self.several() {
-            // Each partition's log sets these, and the last one wins.
+            // Each partition's log overwrites these gauges, so restore the combined state.
             let log = self.log_state();
             let flag = |is: bool| f64::from(u8::from(is));
             metrics::gauge!(telemetry::BROKER_CONNECTED).set(flag(log.connected));
@@ -188,16 +188,16 @@ impl PartitionedCoordinator {
         self.named(join_all(asked).await)
     }
 
-    /// The counters without a URL: one in this process, and those that were not seen yet.
+    /// The counters without a URL: in-process counters, and counters not seen yet.
     pub async fn local_counters(&self) -> Vec<CounterInfo> {
         let asked = self.parts.iter().map(Coordinator::local_counters);
         self.named(join_all(asked).await)
     }
 
-    /// Queries counters until one of each partition is `wanted`.
+    /// Queries counters until one in each partition satisfies `wanted`.
     ///
     /// # Errors
-    /// All counters of the partitions in which none is `wanted`.
+    /// All counters of the partitions in which no counter satisfies `wanted`.
     pub async fn find_counter(
         &self,
         wanted: impl Fn(&CounterInfo) -> bool,
@@ -211,7 +211,7 @@ impl PartitionedCoordinator {
         Err(self.named(others.collect()))
     }
 
-    /// Notes which partition each of the counters holds.
+    /// Flattens the lists, and labels each counter with its partition.
     fn named(&self, by_partition: Vec<Vec<CounterInfo>>) -> Vec<CounterInfo> {
         let each = self.partitions().zip(by_partition);
         let each = each.flat_map(|(partition, counters)| {

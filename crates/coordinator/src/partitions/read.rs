@@ -1,7 +1,7 @@
 //! Reads from several partitions.
 //!
-//! Invariant: an answer is exact only if that of each partition that it concerns is, and it shows
-//! nothing of a tenant that is known to be erased: that would be a part of its count.
+//! Invariant: an answer is exact only if every relevant partition's answer is exact, and it has no
+//! data of a tenant that is known to be erased, which would be a partial count.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use headcount_rpc::{
     ContainsQuery, CountsQuery, ListQuery, MeterQuery, ReplicaQuery, Scanned, UsageQuery,
 };
 
-/// The pause before a read is repeated whose answer had a tenant that is erased in part.
+/// Delay before retrying a read whose answer included a partly erased tenant.
 const ERASURE_PAUSE: Duration = Duration::from_millis(50);
 
 /// A query that can be divided among partitions.
@@ -29,7 +29,7 @@ pub trait Divide: Combine {
         true
     }
 
-    /// Combines the answers of the partitions that it concerns.
+    /// Combines the answers of the relevant partitions.
     fn sum(&self, answers: Vec<Self::Output>) -> Self::Output;
 
     /// Whether one partition's answer may take so much memory that the partitions must be asked one
@@ -43,12 +43,12 @@ pub trait Divide: Combine {
         false
     }
 
-    /// Whether an answer counts anything for one of the tenants that are `meant`.
+    /// Whether an answer has data of any tenant that satisfies the predicate.
     fn counts_any(&self, _answer: &Self::Output, _meant: impl Fn(&TenantName) -> bool) -> bool {
         false
     }
 
-    /// The query, if it is one for counts, and the answer to it as its own.
+    /// Downcasts to a count query, with a function that converts counts to `Self::Output`.
     fn as_counts(&self) -> Option<(&CountsQuery, FromCounts<Self::Output>)> {
         None
     }
@@ -148,7 +148,7 @@ impl Divide for MeterQuery {
                 .any(meant),
             MeterQuestion::List(asked) => !found.list.is_blank() && meant(&asked.tenant),
             MeterQuestion::ById(tenant, _) => !found.by_id.is_empty() && meant(tenant),
-            // The names do not say whose they are.
+            // The answer does not say which tenant each name belongs to.
             MeterQuestion::NamesIn(_) => false,
             MeterQuestion::Names(tenant) => !found.names.is_empty() && meant(tenant),
             MeterQuestion::Versions(tenant, _) => !found.versions.is_empty() && meant(tenant),
@@ -192,8 +192,8 @@ fn merged(one: Vec<(TenantName, u64)>, other: Vec<(TenantName, u64)>) -> Vec<(Te
 }
 
 impl PartitionedCoordinator {
-    /// Answers a query, as of one moment in each partition. The answer names the partitions that it
-    /// lacks, unless it must be exact.
+    /// Answers a query from a single point in time per partition. The answer lists unavailable
+    /// partitions as missing; a strong read fails instead.
     ///
     /// # Errors
     /// If no counter of any partition answers in time, or too many reads are waiting.
@@ -215,7 +215,7 @@ impl PartitionedCoordinator {
         read
     }
 
-    /// Reads until no erasure that is on its way to some partitions shows in the answer.
+    /// Retries while the answer includes a tenant whose erasure has not reached every partition.
     async fn read_several<Q: Divide + ReplicaQuery>(
         &self,
         query: &Q,
@@ -237,7 +237,7 @@ impl PartitionedCoordinator {
                 timeout: deadline.saturating_duration_since(Instant::now()),
                 ..options.clone()
             };
-            // Boxed, because it is rare.
+            // Boxed, so that this rare path does not enlarge the future.
             read = Box::pin(self.read_once(query, &rest)).await?;
         }
         Ok(read)
@@ -265,7 +265,7 @@ impl PartitionedCoordinator {
         options: &ReadOptions,
     ) -> Result<Read<Q::Output>, ReadError> {
         if query.is_sequential() {
-            // Boxed, because it is rare.
+            // Boxed, so that this rare path does not enlarge the future.
             return Box::pin(self.read_in_turn(query, options.clone())).await;
         }
         let concerned = self
@@ -276,7 +276,7 @@ impl PartitionedCoordinator {
         combined(query, try_join_all(reads).await?)
     }
 
-    /// Asks one partition after the other, and holds only the sum of their answers.
+    /// Queries the partitions sequentially, keeping only a running sum in memory.
     async fn read_in_turn<Q: Divide + ReplicaQuery>(
         &self,
         query: &Q,
@@ -287,7 +287,7 @@ impl PartitionedCoordinator {
             let (_, read) = self.read_partition(partition, query, &options).await?;
             let waits = options.consistency != Consistency::Eventual;
             if read.as_ref().is_none_or(|read| waits && !read.exact) {
-                // That partition has used up the wait.
+                // This partition used up the timeout, so the remaining partitions must not wait.
                 options.timeout = Duration::ZERO;
             }
             if read.is_none() {
@@ -304,7 +304,7 @@ impl PartitionedCoordinator {
         combined(query, sum.into_iter().chain(missing).collect())
     }
 
-    /// The answer of one partition; `None` if it has none, and the read may lack it.
+    /// Reads one partition. Returns `None` if no counter answers and the read is not strong.
     async fn read_partition<Q: Divide + ReplicaQuery>(
         &self,
         partition: Partition,
@@ -334,8 +334,8 @@ impl PartitionedCoordinator {
     }
 }
 
-/// One answer from those of the partitions that it concerns. A partition has none if none of its
-/// counters answered.
+/// Combines the answers of the relevant partitions. `None` stands for a partition in which no
+/// counter answered.
 pub(super) fn combined<Q: Divide>(
     query: &Q,
     reads: Vec<(Partition, Option<Read<Q::Output>>)>,
@@ -363,8 +363,8 @@ pub(super) fn combined<Q: Divide>(
     })
 }
 
-/// The growth of two partitions. A tenant is missing where it is not among the fastest, so the
-/// numbers of single tenants are estimates.
+/// Sums the growth of two partitions. Each partition reports only its fastest tenants, so the
+/// per-tenant numbers are estimates.
 fn added(one: Growth, other: Growth) -> Growth {
     let count = one.tenants.len().max(other.tenants.len());
     let mut by_tenant = BTreeMap::<TenantName, u64>::new();

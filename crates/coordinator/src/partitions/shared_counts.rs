@@ -1,11 +1,12 @@
 //! Concurrent reads of counts share one query to each partition.
 //!
-//! Invariant: a round begins after each of its reads began, and has their consistency. So it covers
-//! whatever one of them must cover.
+//! Invariant: a round (one shared query) starts after all its reads started, and has their
+//! consistency. So it covers whatever any of these reads must cover.
 //!
 //! Most of the cost of a query does not depend on its number of tenants. Therefore the reads that
-//! arrive while a round is under way form the next one, as in a group commit. The first of them
-//! leads it. No task is needed: if the leader's client leaves, the others read alone.
+//! arrive while a round is in flight form the next round, as in a group commit. The first read is
+//! the leader and sends the query. No background task is needed: if the leader is cancelled, each
+//! follower sends its own query.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,25 +20,25 @@ use crate::{Consistency, Read, ReadError, ReadOptions};
 use headcount_model::TenantName;
 use headcount_rpc::CountsQuery;
 
-/// The longest that a round waits for the one before, which may wait for a counter that is down.
+/// Maximum wait for the previous round, which may be stuck on a counter that is down.
 const GATHERING_MAX: Duration = Duration::from_millis(5);
 
-/// Number of tenants up to which reads join a round. Counters read cold ones from their disks, one
-/// after the other.
+/// Reads join a round only up to this number of tenants, because counters read cold tenants from
+/// disk sequentially.
 const ROUND_TENANTS_MAX: usize = 256;
 
-/// Number of reads that may follow others. They wait without a place at a counter, and must not
-/// take all connections of a coordinator while counters are behind. Further reads lead rounds.
+/// Maximum number of followers; further reads lead their own rounds. Followers bypass the counters'
+/// limit of waiting queries, and must not use up a coordinator's connections while counters lag.
 const FOLLOWERS_MAX: usize = 512;
 
 type Outcome = Result<Read<Vec<u64>>, ReadError>;
 
-/// See the module documentation.
+/// Groups concurrent count reads into rounds.
 pub(super) struct Rounds {
     gathering: Mutex<Gathering>,
     /// Held by the round that is under way.
     turn: Semaphore,
-    /// Places for followers.
+    /// One permit per waiting follower.
     places: Semaphore,
 }
 
@@ -51,9 +52,9 @@ struct Gathering {
 struct Round {
     number: u64,
     terms: (Consistency, Duration),
-    /// Those of the leader, then those of each follower.
+    /// The leader's tenants, followed by each follower's tenants.
     tenants: Vec<TenantName>,
-    /// The place of each follower's first tenant, and where its answer goes.
+    /// For each follower, the index of its first tenant in `tenants`, and its reply channel.
     followers: Vec<(usize, oneshot::Sender<Outcome>)>,
 }
 
@@ -62,7 +63,7 @@ enum Role<'a> {
     Follower(oneshot::Receiver<Outcome>, SemaphorePermit<'a>),
 }
 
-/// The duty to begin a round. If it is dropped before, so is the round.
+/// The leader's handle of a round. Dropping it before the round starts cancels the round.
 struct Lead<'a> {
     rounds: &'a Rounds,
     number: u64,
@@ -124,7 +125,8 @@ impl Rounds {
 impl PartitionedCoordinator {
     /// Reads counts, together with other reads if their options allow it.
     pub(super) async fn read_counts(&self, query: &CountsQuery, options: &ReadOptions) -> Outcome {
-        // A token may require what never comes, and strong reads are limited one by one.
+        // A token may require a batch that never arrives, which would stall the whole round. Strong
+        // reads count individually against their limit.
         if options.has_token() || options.consistency == Consistency::Strong {
             return self.read_each(query, options).await;
         }
@@ -155,7 +157,7 @@ impl PartitionedCoordinator {
                 missing: all.missing.clone(),
                 voided: false,
             });
-            // Its client may have left.
+            // The follower may have been cancelled.
             let _ = answer.send(own);
         }
         Some(outcome)
@@ -175,7 +177,7 @@ mod tests {
             also_after: Vec::new(),
             timeout: Duration::ZERO,
         };
-        // Places are free again once their reads have ended.
+        // The second pass checks that finished reads release their permits.
         for _ in 0..2 {
             let joined = (0..2 * FOLLOWERS_MAX).map(|_| rounds.join(&tenants, &options));
             let roles: Vec<_> = joined.collect();

@@ -1,7 +1,7 @@
 //! Posts to several partitions.
 //!
-//! Invariant: a post is acknowledged only if each partition has acknowledged its items. It counts
-//! as rejected only if all of them have rejected theirs.
+//! Invariant: a post is acknowledged only if each partition has acknowledged its share of the
+//! items. The post is reported as rejected only if no partition can have counted any.
 
 use std::sync::Arc;
 
@@ -22,11 +22,12 @@ impl PartitionedCoordinator {
     /// unknown outcome.
     pub async fn write(&self, mut items: GroupedItems) -> Result<Receipt, WriteError> {
         if let Some(version) = version_to_agree(&items) {
-            // Agreements only advance, so ids are not dropped merely because none is known yet.
+            // Check the older format first, so that ids are not dropped merely because no agreement
+            // is known yet. Agreements only advance.
             let former = version.min(VERSION_EXTENDED - 1);
             self.check_format(former).inspect_err(count_rejected)?;
             if version > former && self.check_format(version).is_err() {
-                // Until all nodes read the ids of readings, these count by their hashes alone.
+                // Until all nodes can decode the ids of readings, send only their hashes.
                 items = items.without_ids();
                 let checked = version_to_agree(&items).map(|it| self.check_format(it));
                 checked.transpose().inspect_err(count_rejected)?;
@@ -39,8 +40,8 @@ impl PartitionedCoordinator {
         let place = place.map_err(|_| WriteError::Overloaded);
         let place = Arc::new(place.inspect_err(count_rejected)?);
         let parts = items.split(self.partitioning);
-        // Before anything is appended: a client sends rejected items again, and each time the other
-        // partitions would append theirs once more.
+        // Admit in all partitions before appending to any. Otherwise, each time a client retried a
+        // partly rejected post, the other partitions would append their items again.
         let admitted = parts.iter().map(|(of, items)| {
             let ticket = self.part(*of).inner.writer.admit(items)?;
             Ok(ticket.at(&place))
@@ -64,9 +65,11 @@ impl PartitionedCoordinator {
         })
     }
 
-    /// The nodes that the cluster awaits before it keeps the ids of readings, and answers lists and
-    /// periods between any instants. There are none during the last seconds before the agreement.
-    /// `None` after it, and while nothing is known.
+    /// The nodes that must announce the extended batch format before the cluster stores the ids of
+    /// readings, and answers list queries and periods with arbitrary bounds.
+    ///
+    /// The list is empty during the last seconds before the agreement. Returns `None` once the
+    /// format is agreed, and while nothing is known.
     #[must_use]
     pub fn awaited_for_lists(&self) -> Option<Vec<String>> {
         self.parts.iter().find_map(|part| {
@@ -84,12 +87,12 @@ impl PartitionedCoordinator {
     }
 }
 
-/// Counts a post that no partition has counted as rejected.
+/// Increments the rejection metric for a post that no partition has recorded there.
 fn count_rejected(error: &WriteError) {
     metrics::counter!(telemetry::POSTS_REJECTED, "reason" => error.reason()).increment(1);
 }
 
-/// The outcome of a post from those of its partitions, in order.
+/// Combines the per-partition outcomes of a post, given in partition order.
 pub(super) fn combined(
     epoch: Epoch,
     written: Vec<(Partition, Result<Receipt, WriteError>)>,

@@ -1,8 +1,8 @@
 //! Long positions: how a coordinator learns the cold epochs of a counter, and how it checks a floor
 //! that is too long for a query.
 //!
-//! Invariant: what the rest of the coordinator sees of an answer names its cold epochs like all
-//! others. No request and no answer grows with the number of epochs.
+//! Invariant: the rest of the coordinator sees cold epochs in an answer like any other epochs. No
+//! request or answer grows with the number of epochs.
 
 use tokio::time::Instant;
 
@@ -12,8 +12,8 @@ use crate::membership::member::Member;
 use headcount_model::{EpochsDigest, Requirement};
 use headcount_rpc::{Answer, ColdEpochs, ColdPages, QueryError, ReadRequirement, ReplicaQuery};
 
-/// Adds the cold epochs that an answer of `member` left out to those that it `named`. They are
-/// requested unless they are exactly the other epochs of `known`.
+/// Adds to `named` the cold epochs that an answer of `member` summarized as `digest`. Fetches them
+/// only if the remaining epochs of `known` do not match the digest.
 async fn name_cold(
     member: &Member,
     named: &mut Requirement,
@@ -39,8 +39,8 @@ async fn name_cold(
     Ok(())
 }
 
-/// Lets reports do without their cold epochs if the others are `enough`, so that a read does not
-/// wait for the pages of one counter. They do not count towards a majority then.
+/// Skips fetching cold epochs if the other reports are `enough` for a quorum, so that a read does
+/// not wait for one counter's pages. The skipped reports do not count towards the quorum.
 pub(super) fn do_without_pages(
     reports: &mut [CounterReport],
     left_out: &mut [LeftOut<'_>],
@@ -59,15 +59,15 @@ pub(super) fn do_without_pages(
     }
 }
 
-/// The counter of a report and the digest of its cold epochs, if the report leaves some out.
+/// For a report that omits cold epochs: the counter, and the digest of the omitted epochs.
 pub(super) type LeftOut<'m> = Option<(&'m Member, EpochsDigest)>;
 
 impl Reader {
-    /// Adds their cold epochs to reports. A report is left out if that fails.
+    /// Completes each report with its cold epochs. Drops a report if fetching them fails.
     ///
-    /// Only reads have a `deadline`, and their reports may leave out what the floor has. With one,
-    /// a startup read could never succeed once there are enough epochs. Each page has a timeout in
-    /// any case.
+    /// Only client reads pass a `deadline`, and their reports may omit what the floor has. The
+    /// startup read has no deadline, because with enough epochs it would always time out. Each page
+    /// has its own timeout in any case.
     pub(super) async fn whole_reports(
         &self,
         partial: Vec<CounterReport>,
@@ -105,8 +105,8 @@ impl Reader {
         reports
     }
 
-    /// Does what `ask_above` does, without sending the floor. It first finds out what the counter
-    /// lacks of the floor, then requires that of the same incarnation.
+    /// Like `ask_above`, but without sending the floor. First determines which part of the floor
+    /// the counter lacks, then requires only that part from the same incarnation.
     pub(super) async fn ask_above_long<Q: ReplicaQuery>(
         &self,
         member: &Member,
@@ -128,7 +128,8 @@ impl Reader {
             let mut answer = self.ask_once(member, query, &requirement).await?;
             let coverage = &mut answer.coverage;
             let continues = coverage.continues(before.revision);
-            // A counter that has got everything that was required may have the rest, too.
+            // Compare again if the revision is obsolete, or if the counter now has all of a
+            // truncated `lacking` set: it may have the rest of the floor too.
             if !continues || before.lacks_more && coverage.has_batches() {
                 let mut kept = member.comparison.lock().await;
                 kept.take_if(|kept| kept.found.revision == before.revision);
@@ -148,7 +149,7 @@ impl Reader {
         }
     }
 
-    /// How some state of a counter differs from the floor. The state may be an old one.
+    /// Compares a counter with the floor. The result may be cached, and describe an old revision.
     async fn compare_with_floor(
         &self,
         member: &Member,

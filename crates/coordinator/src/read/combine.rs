@@ -1,8 +1,9 @@
-//! Selects which answers of several counters count, and combines them into one.
+//! Chooses among the answers of several counters, and combines the chosen answers.
 //!
-//! Invariant: in each partition, the first answer that covers the requirement counts. If some
-//! partition has none, the result is not exact: it has the greatest counts of the counters that
-//! have taken back most. One that has missed a void or an erasure has more, and must not win.
+//! Invariant: in each partition, the first answer that covers the requirement wins. If some
+//! partition has no such answer, the result is not exact: it has the highest counts among the
+//! counters that have applied the most erasures and voids. A counter that missed a void or an
+//! erasure overcounts, and must not win.
 
 use std::collections::BTreeSet;
 
@@ -44,7 +45,7 @@ impl<T> Selection<T> {
         self.is_covered
     }
 
-    /// Everything that the answers that count cover. Later reads must cover it too.
+    /// Everything that the chosen answers cover. Later reads must cover it too.
     pub(super) fn covered(&self) -> Requirement {
         let mut covered = Requirement::default();
         for answer in self.chosen() {
@@ -69,7 +70,7 @@ impl<T> Selection<T> {
         self.answers.iter().position(covers)
     }
 
-    /// The answers that count for a partition.
+    /// The answers chosen for a partition.
     fn chosen_for(&self, partition: Partition) -> impl Iterator<Item = &Answer<T>> {
         let answers = match self.winner(partition) {
             Some(winner) if self.is_covered => &self.answers[winner..=winner],
@@ -81,13 +82,13 @@ impl<T> Selection<T> {
             .filter(move |it| Some(it.coverage.taken_back) == most)
     }
 
-    /// The answers that count for any partition, some of them repeatedly.
+    /// The answers chosen for any partition, possibly with duplicates.
     fn chosen(&self) -> impl Iterator<Item = &Answer<T>> {
         let partitions = self.partitioning.all();
         partitions.flat_map(|partition| self.chosen_for(partition))
     }
 
-    /// A count over all partitions. `counts` finds the counts of the partitions in one answer.
+    /// Sums a count over all partitions. `counts` extracts the per-partition counts from an answer.
     fn total(&self, counts: impl Fn(&T) -> Option<&PartitionCounts>) -> u64 {
         let greatest = |partition| {
             let counts = self.chosen_for(partition).filter_map(|answer| {
@@ -106,10 +107,10 @@ pub trait Combine: Query {
     /// The answer to a read.
     type Output;
 
-    /// Whether it lists tenants, which takes a counter much longer than other queries.
+    /// Whether the query lists tenants, which takes a counter much longer than other queries.
     const IS_LISTING: bool = false;
 
-    /// Whether an answer may be so large that only one counter's is taken.
+    /// Whether an answer may be so large that it should be fetched from only one counter.
     fn is_large(&self) -> bool {
         false
     }
@@ -117,7 +118,7 @@ pub trait Combine: Query {
     /// Combines the answers of several counters.
     fn combine(&self, selection: &Selection<Self::Value>) -> Self::Output;
 
-    /// Whether the answers show that the id which it asks for is voided.
+    /// Whether the answers show that the queried id is voided.
     fn is_voided(&self, _: &Selection<Self::Value>) -> bool {
         false
     }
@@ -152,8 +153,7 @@ impl Combine for ContainsQuery {
 impl Combine for UsageQuery {
     type Output = Scanned;
 
-    /// Takes one answer whole: the greatest count of each bucket would be the usage of no set of
-    /// events.
+    /// Picks one answer as a whole: per-bucket maxima might not match any real set of events.
     fn combine(&self, selection: &Selection<Scanned>) -> Scanned {
         let sightings = |scanned: &&Scanned| match scanned {
             Scanned::Usage(each) => each.iter().map(|usage| usage.sightings).sum(),
@@ -172,7 +172,7 @@ impl Combine for MeterQuery {
         self.question.is_large()
     }
 
-    /// Takes one answer whole, and never for its sum: a correction may lower that.
+    /// Picks the answer with the most ids, not the highest sum: a correction may lower a sum.
     fn combine(&self, selection: &Selection<Metered>) -> Metered {
         let answers = selection.chosen().map(|answer| &answer.value);
         answers.max_by_key(|it| it.ids).cloned().unwrap_or_default()
@@ -389,7 +389,7 @@ mod tests {
         assert_eq!(combined(10, &[one, other]), all);
     }
 
-    /// The first counter has items of it, but only in a partition where the second one counts.
+    /// The first counter has the tenant's items, but only in a partition that the second wins.
     #[test]
     fn a_tenant_without_items_in_the_answers_that_count_is_not_listed() {
         let mut first = page(&[("a", 0)], false);
@@ -424,7 +424,7 @@ mod tests {
 
     proptest! {
         /// A page never ends a listing early: if more names follow, the page has a name after which
-        /// the next page starts. A covered page is that of the first covering answer.
+        /// the next page starts. A covered page comes from the first covering answer.
         #[test]
         fn a_page_with_more_after_it_is_not_empty(
             answers in prop::collection::vec(
@@ -455,7 +455,7 @@ mod tests {
             }
         }
 
-        /// In any order of answers, an exact count is that of a covering counter, and an inexact
+        /// In any order of answers, an exact count comes from a covering counter, and an inexact
         /// count is the greatest of all answers.
         #[test]
         fn combined_counts_are_somebodys(

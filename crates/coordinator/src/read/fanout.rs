@@ -1,5 +1,5 @@
-//! Queries to the counters of a coordinator. Requires that each covers the floor, and checks each
-//! answer for signs of a clone.
+//! Sends queries to counters. Requires each counter to cover the floor, and checks each answer for
+//! signs that this coordinator was cloned.
 //!
 //! Invariant: an answer that is marked as covering the requirement also covers the floor, in the
 //! incarnation that gave it, and has no hole below what it covers.
@@ -22,35 +22,35 @@ use headcount_rpc::{
     Answer, ColdEpochs, CountsQuery, Coverage, QueryError, ReadRequirement, ReplicaQuery,
 };
 
-/// How much longer than the counters a coordinator waits, so that their answers can arrive.
+/// Added to the counters' deadline, to give their answers time to arrive.
 pub(super) const ANSWER_GRACE: Duration = Duration::from_millis(250);
 
-/// How long to wait for the other counters once the answers are sufficient. What one of them holds
-/// in addition is then required too, however it received it.
+/// How long to wait for the remaining counters once there is a quorum. Any extra batches that they
+/// hold are then required too, however they received them.
 const BEYOND_ENOUGH: Duration = Duration::from_millis(10);
 
-/// Epochs that answers may name because they changed since the known state of a counter. If there
-/// are more, the present state becomes the known one.
+/// Answers list the epochs that changed since a counter's known revision. When an answer lists more
+/// than this many, its revision becomes the known revision.
 const NAMED_MAX: usize = 16;
 
-/// The answer of a counter that was asked what it holds behind a barrier.
+/// A counter's report of the batches that it holds after a barrier.
 #[derive(Debug, Clone)]
 pub(crate) struct CounterReport {
     /// Name of the counter.
     pub name: String,
-    /// Whether the barrier came through its own queue in its current incarnation.
+    /// Whether the counter received the barrier through its own queue in its current incarnation.
     pub barriers: bool,
     /// Whether the counter is complete.
     pub complete: bool,
-    /// Everything that it holds, or at least what it holds beyond the floor.
+    /// All batches that the counter holds, or at least the batches beyond the floor.
     pub holds: Requirement,
-    /// Id of the loss that makes it incomplete, if it reports one.
+    /// Id of the loss that makes the counter incomplete, if it reports one.
     pub loss: Option<LossId>,
 }
 
 impl Reader {
-    /// Queries a counter for an answer that also covers the floor, if there is one, and that has no
-    /// hole: a batch that is missing below one that the counter holds was acknowledged.
+    /// Queries a counter. If there is a floor, the answer must also cover the floor and have no
+    /// holes, because a missing batch that has a successor was acknowledged.
     pub(super) async fn ask<Q: ReplicaQuery>(
         &self,
         member: &Member,
@@ -60,7 +60,7 @@ impl Reader {
         deadline: Instant,
     ) -> Result<Answer<Q::Value>, QueryError> {
         let Some(floor) = floor else {
-            // Nothing has to be covered, so the answer need not name what is known.
+            // There is no floor to cover, so the answer may omit the epochs that are already known.
             let requirement = ReadRequirement {
                 since: member.known().map(|known| known.revision),
                 cold: ColdEpochs::Omitted,
@@ -71,7 +71,7 @@ impl Reader {
 
         let asked = self.ask_above(member, query, requirement, floor, deadline);
         let mut answer = asked.await?;
-        // The common case, in which holes are looked for only once.
+        // The common case: no holes, so one check is enough.
         if !answer.coverage.covered.has_holes() {
             return Ok(answer);
         }
@@ -131,7 +131,7 @@ impl Reader {
         Box::pin(self.ask_unknown(member, query, requirement, floor, deadline)).await
     }
 
-    /// Does what [`Self::ask_above`] does, for a counter that is not known to cover the floor.
+    /// The slow path of [`Self::ask_above`], for a counter that is not known to cover the floor.
     async fn ask_unknown<Q: ReplicaQuery>(
         &self,
         member: &Member,
@@ -238,7 +238,7 @@ impl Reader {
         let mut coverage = member.replica.coverage(&requirement).await?;
         self.check_for_clone(&coverage);
         member.note_erased(&coverage);
-        // Otherwise the answer has the whole position.
+        // An answer that continues the known revision is a delta. Any other has the whole position.
         if let Some(known) = known.filter(|known| coverage.continues(known.revision)) {
             coverage.covered.union_with(&known.beyond_floor);
         }
@@ -254,17 +254,19 @@ impl Reader {
         Ok((report, coverage.cold.map(|digest| (member, *digest))))
     }
 
-    /// Queries every counter independently of reads. This detects clones even if there are no
-    /// reads. It also shows that a counter whose answers always come second holds the floor, so
-    /// that reads need not carry the floor. And it shows which counters have halted, so that reads
-    /// without a requirement are not sent to those first.
+    /// Polls every counter, independently of reads, in order to:
+    ///
+    /// - detect clones even if there are no reads;
+    /// - learn that a counter which never answers first covers the floor, so that reads need not
+    ///   carry the floor;
+    /// - learn which counters have halted, so that reads without a requirement try them last.
     pub(crate) async fn poll_counters(&self, timeout: Duration) {
         let members = self.members.member_set();
         let floor = self.session.floor();
         let nobody = CountsQuery(Arc::new([]));
         let requirement = ReadRequirement {
-            // Such a query is sent alone. A group fails if its answers name too many epochs, which
-            // they do until one of them is noted.
+            // This keeps the query from being grouped with others. A group fails if its answers
+            // name too many epochs, as they do until one answer has been recorded.
             whole_position: floor.is_some(),
             cold: ColdEpochs::Digest,
             ..ReadRequirement::default()
@@ -286,8 +288,8 @@ impl Reader {
         futures_util::future::join_all(looks).await;
     }
 
-    /// Stops the coordinator if a counter holds more batches of its epoch than it submitted to the
-    /// log.
+    /// Stops the coordinator if a counter holds more batches of this epoch than were submitted to
+    /// the log from here.
     pub(super) fn check_for_clone(&self, coverage: &Coverage) {
         for (partition, batcher) in (0..).zip(&self.writer.batchers) {
             let own = coverage

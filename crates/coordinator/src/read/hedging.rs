@@ -32,14 +32,14 @@ pub(super) const HEDGE_DELAY: Duration = Duration::from_millis(20);
 /// The longest hedging delay of a listing.
 const LISTING_DELAY_MAX: Duration = Duration::from_secs(1);
 
-/// How long the last listing took. A page costs as much as dozens of counts, so a busy counter
-/// needs longer than [`HEDGE_DELAY`]. Hedged after that, each page would be read by all counters,
-/// just when they have no time for it.
+/// The latency of the last listing. A page costs as much as dozens of counts, so a busy counter
+/// needs longer than [`HEDGE_DELAY`]. With that fixed delay, all counters would read every page
+/// just when they are overloaded.
 #[derive(Default)]
 pub(crate) struct ListingTime(Mutex<Duration>);
 
 impl ListingTime {
-    /// The hedging delay of a listing. The other counters keep half of the time that is `left`.
+    /// The hedging delay of a listing. Reserves half of the time `left` for the other counters.
     pub(super) fn hedge_delay(&self, left: Duration) -> Duration {
         let delay = (2 * *self.0.lock()).min(left / 2);
         delay.clamp(HEDGE_DELAY, LISTING_DELAY_MAX)
@@ -55,8 +55,8 @@ impl ListingTime {
 pub(crate) struct PreferredCounter(Mutex<Option<String>>);
 
 impl PreferredCounter {
-    /// The counter of `members` to query first: this one. Halted counters come last, because they
-    /// fall behind for the rest of their incarnation.
+    /// The counter to query first, normally the preferred counter. Halted counters come last,
+    /// because they fall behind for the rest of their incarnation.
     fn first_of<'a>(&self, members: &'a MemberSet) -> Option<&'a Member> {
         let preferred = self.0.lock();
         let is_this = |member: &Member| Some(&member.name) == preferred.as_ref();
@@ -98,8 +98,8 @@ impl Reader {
             return collected.finish();
         };
 
-        // Nearly always this answer is enough, so it is spared the cost of a set of futures, and of
-        // a timer if it is there at once.
+        // The first answer is nearly always enough, so poll it without a `FuturesUnordered`, and
+        // without a timer if it is ready at once.
         let mut first_answer = pin!(ask(first));
         let first_answered = match first_answer.as_mut().now_or_never() {
             Some(answered) => Ok(answered),

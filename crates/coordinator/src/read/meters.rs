@@ -1,7 +1,8 @@
 //! Metrics that every read updates. They are looked up once, because a lookup by name costs more
 //! than the update.
 //!
-//! Invariant: create it after the process's metrics recorder is set; otherwise nothing is recorded.
+//! Invariant: the handles are created after the process's metrics recorder is set; otherwise
+//! nothing is recorded.
 
 use metrics::Counter;
 
@@ -10,7 +11,7 @@ use headcount_telemetry as telemetry;
 
 /// Handles of the metrics.
 pub(crate) struct Meters {
-    /// Reads by consistency; for each, those that were not exact and those that were.
+    /// Indexed by consistency, then by whether the read was exact.
     reads: [[Counter; 2]; 3],
 }
 

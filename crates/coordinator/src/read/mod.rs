@@ -1,6 +1,6 @@
-//! Reads: [`Reader::read`] is the one way through. It determines what the answer must cover
-//! (`requirement.rs`), queries one counter and, if that is not enough, the others (`hedging.rs`,
-//! `fanout.rs`), and combines their answers (`combine.rs`).
+//! The read path. [`Reader::read`] is the only entry point. It determines what the answer must
+//! cover (`requirement.rs`), queries one counter and, if that is not enough, the others
+//! (`hedging.rs`, `fanout.rs`), and combines their answers (`combine.rs`).
 //!
 //! Invariant: an answer is exact only if it covers everything that its consistency requires. Exact
 //! answers of one coordinator never go backwards.
@@ -35,7 +35,7 @@ use meters::Meters;
 /// What a read must include.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Consistency {
-    /// Everything that this coordinator acknowledged before, and everything that it has shown.
+    /// Everything that this coordinator has acknowledged, or included in an earlier exact answer.
     #[default]
     Session,
     /// Everything that any coordinator acknowledged before.
@@ -45,7 +45,7 @@ pub enum Consistency {
 }
 
 impl Consistency {
-    /// Its name in the API.
+    /// The name used in the API.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -63,9 +63,9 @@ pub struct ReadOptions {
     pub consistency: Consistency,
     /// A token of a post. The answer must also include the items of that post.
     pub after: Option<Token>,
-    /// Further such tokens.
+    /// Additional tokens, with the same effect as `after`.
     pub also_after: Vec<Token>,
-    /// How long to wait for such an answer.
+    /// How long to wait for an answer that meets these requirements.
     pub timeout: Duration,
 }
 
@@ -87,8 +87,8 @@ pub struct Read<T> {
     pub value: T,
     /// Whether the answer includes everything that it must include.
     pub exact: bool,
-    /// Of several partitions, those whose items are not included, because none of their counters
-    /// answered in time. There are none if the answer is exact.
+    /// The partitions that are left out because none of their counters answered in time. Empty if
+    /// the answer is exact or there is only one partition.
     pub missing: Vec<Partition>,
     /// Whether the id of a look-up is voided; `false` for other reads.
     pub voided: bool,
@@ -103,7 +103,7 @@ pub enum ReadError {
     /// A strong read did not reach the log, or a majority of the counters, in time.
     #[error("the log or a majority of the counters did not answer in time")]
     NoMajority,
-    /// In time, no counter had everything that a strong read must include.
+    /// No counter had everything that a strong read must include before the timeout.
     #[error("no counter has everything that was acknowledged, or that the token names")]
     NotCovered,
     /// No counter covers the requirement, and the limit of waiting reads is reached.
@@ -112,7 +112,7 @@ pub enum ReadError {
     /// The limit of concurrent strong reads is reached.
     #[error("too many strong reads are running")]
     TooManyStrong,
-    /// The limit of long scans is reached, or one did not end in time.
+    /// The limit of concurrent long scans is reached, or a scan timed out.
     #[error("too many scans of usage are running")]
     TooManyScans,
     /// The counters that answered run a release that does not know the query.
@@ -130,7 +130,7 @@ pub(crate) struct Reader {
     listing_time: ListingTime,
     /// When [`STARTUP`] is over.
     startup_ends_at: Instant,
-    /// Tells that the startup read has succeeded.
+    /// Notified when the startup read succeeds.
     started: Notify,
     strong_reads: Semaphore,
 }
@@ -159,7 +159,7 @@ impl Reader {
         let everything = self
             .everything_acknowledged(Instant::now() + timeout)
             .await?;
-        // A coordinator that is ready refuses the items of erased tenants.
+        // Once ready, the coordinator must already reject the items of erased tenants.
         self.members.learn_erased().await;
         self.session.set_floor(everything);
         self.started.notify_waiters();
@@ -174,7 +174,7 @@ impl Reader {
         if self.is_started() || consistency == Consistency::Eventual && has_counter {
             return;
         }
-        // After that, the read answers with what there is.
+        // On timeout, the read proceeds with whatever is available.
         let _ = tokio::time::timeout_at(deadline.min(self.startup_ends_at), started).await;
     }
 
@@ -187,7 +187,7 @@ impl Reader {
         let mut deadline = now + options.timeout;
         let is_early = now < self.startup_ends_at && !self.is_started();
         if is_early {
-            // Boxed because it is rare.
+            // Boxed, so that this rare path does not enlarge the future.
             Box::pin(self.wait_for_start(options.consistency, deadline)).await;
         }
         let session = &self.session;
@@ -196,16 +196,15 @@ impl Reader {
             requirement.wait = requirement.wait.min(deadline - Instant::now());
         }
         if options.consistency == Consistency::Strong {
-            // Its barrier may have taken all the time, and the counters need some for their
-            // answers.
+            // The barrier may have used up the timeout, and the counters still need time to answer.
             deadline = deadline.max(Instant::now());
         }
         let floor = match options.consistency {
             Consistency::Eventual => None,
             Consistency::Session | Consistency::Strong => session.floor(),
         };
-        // A token from a client may require anything, so such a read shows nothing about the
-        // session.
+        // A client's token may require anything, so a read with a token says nothing about whether
+        // the session's requirement can be met.
         let is_session = floor.is_some() && !options.has_token();
         let members = self.members.member_set();
         let ask = |member| self.ask(member, query, &requirement, floor.as_deref(), deadline);
@@ -221,8 +220,8 @@ impl Reader {
         let selection = match gathered {
             Ok(selection) => selection,
             Err(error) => {
-                // Otherwise a requirement that no counter can meet would not be checked while other
-                // reads use up the limit.
+                // Record the read as inexact. Otherwise maintenance would not check an
+                // unsatisfiable requirement while other reads use up the limit.
                 if is_session && error == ReadError::TooManyWaiting {
                     session.note_exact(false);
                 }
@@ -249,6 +248,7 @@ impl Reader {
     }
 }
 
-/// Time in which a coordinator of a healthy cluster hears of its counters, which announce
-/// themselves each second, and makes its startup read. Meanwhile reads wait for that.
+/// How long after its start a coordinator lets reads wait for the startup read. In a healthy
+/// cluster this is enough to discover the counters, which announce themselves every second, and to
+/// complete the startup read.
 const STARTUP: Duration = Duration::from_secs(3);

@@ -52,11 +52,13 @@ impl Reader {
         })
     }
 
-    /// Appends a barrier and waits until a majority of the counters has applied it and is complete.
-    /// Returns what the counters that applied it hold, and all batches that must precede those:
-    /// everything that any coordinator acknowledged before the call began. An incomplete counter
-    /// may have lost exactly that, so it does not count towards the majority. What the floor has is
-    /// left out, once there is one.
+    /// Returns every batch that any coordinator acknowledged before the call, minus the floor if
+    /// there is one.
+    ///
+    /// Appends a barrier and waits until a majority of the counters is complete and has applied it.
+    /// The result is the batches of all counters that applied the barrier, with their predecessors.
+    /// An incomplete counter may have lost acknowledged batches, so it does not count towards the
+    /// majority.
     pub(crate) async fn everything_acknowledged(
         &self,
         deadline: Instant,
@@ -102,7 +104,7 @@ pub(crate) struct SessionRequirement {
 struct Needs {
     shown: Requirement,
     floor: Option<Arc<Floor>>,
-    /// What the first floor will have in addition to what the startup read finds.
+    /// Batches to add to the first floor, besides the result of the startup read.
     held: Requirement,
     /// What was dropped from `shown` and `floor`.
     dropped: Requirement,
@@ -142,8 +144,8 @@ impl SessionRequirement {
         }
     }
 
-    /// Records what the counters held at an accepted plan: later answers must cover at least that.
-    /// It has all epochs, which no read could carry.
+    /// Records what the counters held when an accepted loss plan was made: later answers must cover
+    /// at least that. `held` has all epochs, too many to send with a read.
     pub(crate) fn note_held(&self, held: &Requirement) {
         let needs = &mut *self.needs.lock();
         match &needs.floor {
@@ -152,7 +154,8 @@ impl SessionRequirement {
         }
     }
 
-    /// Sets the floor to what the first startup read found. A later one finds at least as much.
+    /// Sets the floor to the result of the first startup read. Later calls leave the floor as it
+    /// is.
     pub(crate) fn set_floor(&self, mut batches: Requirement) {
         let mut needs = self.needs.lock();
         batches.union_with(&std::mem::take(&mut needs.held));
@@ -163,22 +166,22 @@ impl SessionRequirement {
         needs.floor.get_or_insert_with(|| Arc::new(floor));
     }
 
-    /// `None` before the startup read.
+    /// The read floor; `None` before the startup read.
     pub(crate) fn floor(&self) -> Option<Arc<Floor>> {
         self.needs.lock().floor.clone()
     }
 
-    /// Moves what was shown into the floor if it has an epoch that the floor does not have, and
-    /// forgets what the floor has. Every read would carry it. Exact answers must cover the same as
-    /// before.
+    /// Shrinks `shown`, which is sent with every read. Merges `shown` into the floor if it has a
+    /// new epoch, and removes from `shown` what the floor already has. The total requirement of
+    /// exact answers does not change.
     pub(crate) fn raise_floor(&self) {
         let (floor, shown) = {
             let needs = self.needs.lock();
             let Some(floor) = &needs.floor else { return };
             (Arc::clone(floor), needs.shown.clone())
         };
-        // The epochs of present coordinators advance all the time, and a counter may be a little
-        // behind. So they alone are no reason for a floor that counters have to cover anew.
+        // The epochs of running coordinators advance constantly, and a counter may lag slightly.
+        // Their progress alone does not justify a new floor that counters must cover again.
         let is_known = |(partition, epoch, _)| floor.batches.get(partition, epoch).is_some();
         // Done without the lock, which every read takes: the floor may be large.
         let raised = shown.beyond(&floor.batches);
@@ -198,7 +201,7 @@ impl SessionRequirement {
             return;
         };
         let mut needs = self.needs.lock();
-        // Something may have been dropped from it meanwhile.
+        // `drop_all` may have replaced the floor meanwhile.
         if needs
             .floor
             .as_ref()

@@ -1,8 +1,8 @@
-//! Reads that may take a counter seconds.
+//! Scans: reads that may keep a counter busy for seconds.
 //!
-//! Invariant: while nothing fails, one counter scans. Hedged by its duration, a scan would run on
-//! all of them. So a cheap query finds a counter that covers the requirement, and the others are
-//! asked only if that one fails or stops answering.
+//! Invariant: unless something fails, only one counter scans. Hedging by latency would run a scan
+//! on all counters. Instead, a cheap probe finds a counter that covers the requirement, and the
+//! others are queried only if that counter fails or stops answering.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::membership::member::Member;
 use crate::membership::members::MemberSet;
 use headcount_rpc::{CountsQuery, QueryError, ReadRequirement, ReplicaQuery};
 
-/// How often a counter that scans is asked whether it is alive, and how long it may take to answer.
+/// The interval and the timeout of the liveness check on a scanning counter.
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 const WATCH_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -34,7 +34,7 @@ impl Reader {
     ) -> Result<Selection<Q::Value>, ReadError> {
         let nobody = CountsQuery(Arc::new([]));
         let probe = |member| self.ask::<CountsQuery>(member, &nobody, requirement, floor, deadline);
-        // It makes a counter that covers the requirement the preferred one.
+        // As a side effect, the probe makes a covering counter the preferred counter.
         self.hedged_query(members, HEDGE_DELAY, deadline, probe)
             .await?;
         let left = deadline.saturating_duration_since(Instant::now());
@@ -42,7 +42,7 @@ impl Reader {
             wait: requirement.wait.min(left),
             ..requirement.clone()
         };
-        // A large answer is fetched from one counter at a time, until one has given it.
+        // A large answer is requested from one counter at a time, until a request succeeds.
         let is_answered = &Mutex::new(false);
         let ask = |member| async move {
             let turn = if query.is_large() {

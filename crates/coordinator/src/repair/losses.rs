@@ -2,8 +2,8 @@
 //! can only be accepted as lost by an operator.
 //!
 //! Invariant: everything here is a pure function of what counters reported. A sequence with a known
-//! successor was acknowledged, because a coordinator appends the next batch only after that; it is
-//! never dropped. In each epoch at most one sequence, the last, can be in doubt.
+//! successor is never dropped: it was acknowledged, because a coordinator appends a batch only
+//! after the previous batch is durable. In each epoch only the last sequence can be in doubt.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -24,12 +24,14 @@ pub(crate) fn union_of(reports: &[CounterReport]) -> Requirement {
     held
 }
 
-/// The part of `required` that was never acknowledged and that no counter holds: the last sequence
-/// of an epoch, which a counter held, showed and lost before its coordinator could finish the
-/// append. It is empty unless every counter in `names` is complete and answered behind a barrier
-/// that was appended after `required` was read. It includes nothing of the epoch `own`, and nothing
-/// of an epoch for which `may_come` is true. If a sequence of an epoch was `dropped` before, only
-/// the same sequence of that epoch can be included again.
+/// The part of `required` that was never acknowledged and that no counter holds. This can only be
+/// the last sequence of an epoch: a counter applied the batch, included it in an answer and lost it
+/// before its coordinator could finish the append.
+///
+/// The result is empty unless every counter in `names` is complete and has applied a barrier that
+/// was appended after `required` was read. It excludes the epoch `own`, and epochs for which
+/// `may_come` is true. If a sequence of an epoch was `dropped` before, no other sequence of that
+/// epoch qualifies.
 pub(crate) fn never_acknowledged(
     own: Epoch,
     names: &BTreeSet<&str>,
@@ -51,7 +53,7 @@ pub(crate) fn never_acknowledged(
         let held = held.get(partition, epoch).cloned().unwrap_or_default();
         let last = missing.last();
         let before = dropped.get(partition, epoch).map_or(last, Sequences::last);
-        // Only the sequence that directly follows everything held, where that has no hole.
+        // A sequence is in doubt only if the counters hold all its predecessors and no successor.
         let in_doubt = held == Sequences::up_to(last - 1) && before == last;
         if epoch != own && in_doubt && !may_come(epoch) {
             never.add_all(partition, epoch, missing);
@@ -94,9 +96,9 @@ pub(crate) struct PlanInput<'a> {
     pub names: &'a BTreeSet<&'a str>,
     /// What exact answers must cover.
     pub required: &'a Requirement,
-    /// What the counters reported behind a first barrier.
+    /// The counters' reports after the first barrier.
     pub first: &'a [CounterReport],
-    /// What they reported behind a second, later barrier.
+    /// The counters' reports after the second barrier.
     pub reports: &'a [CounterReport],
 }
 
@@ -147,8 +149,12 @@ pub(crate) fn plan(
     Planned { plan, held, lasts }
 }
 
-/// Of what is `required` or precedes what is `held`: the ranges that are lost, the last batches of
-/// epochs among them, and the last batches for which `may_come` returns a reason.
+/// Finds the batches that are not `held`, although they are `required` or have a known successor.
+/// Returns:
+///
+/// - the lost ranges;
+/// - the lost batches that are the last of their epoch;
+/// - the last batches that are not lost yet, because `may_come` returns a reason.
 fn missing(
     required: &Requirement,
     held: &Requirement,
@@ -187,9 +193,10 @@ fn missing(
     (losses, lasts, not_lost)
 }
 
-/// What every counter that lacks nothing holds by now: everything that any counter held at the
-/// first barrier, and everything held by a counter that had not reached that barrier, because it
-/// may have been in its queue by then.
+/// The batches that a counter must hold at the second barrier to be declared complete: everything
+/// that any counter held at the first barrier. For a counter that had not reached the first
+/// barrier, its second report is included too, because those batches may already have been in its
+/// queue.
 fn before(first: &[CounterReport], reports: &[CounterReport]) -> Requirement {
     let mut before = union_of(first);
     let came = |of: &&CounterReport| first.iter().any(|one| one.name == of.name && one.barriers);
@@ -199,8 +206,8 @@ fn before(first: &[CounterReport], reports: &[CounterReport]) -> Requirement {
     before
 }
 
-/// Why a counter cannot be declared complete: it lacks this many batches that another counter
-/// holds, or a coordinator does not publish to its queue.
+/// Why a counter cannot be declared complete yet: it `lacks` batches that another counter holds, or
+/// a coordinator does not publish to its queue.
 fn not_yet(lacks: u64, passed_by: Option<String>) -> Option<String> {
     const LACKS: &str = "that another counter holds, and is catching up from it: make a new plan \
                          in a few seconds, or see its log";
@@ -221,18 +228,18 @@ pub struct Aftermath {
     pub complete: Vec<String>,
     /// Counters that are incomplete, each with the reason.
     pub incomplete: Vec<(String, StillIncomplete)>,
-    /// Counters that did not answer behind a barrier that came after the acceptance.
+    /// Counters that did not report having applied a barrier appended after the acceptance.
     pub silent: Vec<String>,
 }
 
 /// Why a counter is incomplete after a loss acceptance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StillIncomplete {
-    /// The acceptance does not name it.
+    /// The acceptance does not name the counter.
     NotNamed,
-    /// It was restarted, or lost batches again, after the plan of the acceptance.
+    /// The counter restarted, or lost batches again, after the plan was made.
     LostAgain,
-    /// The acceptance names its last loss but did not reach it.
+    /// The acceptance names the counter's last loss, but the counter did not receive it.
     NotReached,
 }
 
@@ -251,7 +258,8 @@ impl fmt::Display for StillIncomplete {
     }
 }
 
-/// The state of the counters that sent `reports` behind a barrier after an acceptance for `named`.
+/// Classifies the counters by their `reports`, which were collected after an acceptance for the
+/// counters `named`.
 pub(crate) fn aftermath(
     names: &BTreeSet<&str>,
     named: &[(CounterName, LossId)],
@@ -279,10 +287,10 @@ pub(crate) fn aftermath(
     aftermath
 }
 
-/// The loss acceptance records of a partition, each with at most [`LOSSES_PER_RECORD_MAX`]
-/// sequences. The last ones also declare that the counters `named`, in ascending order, are
-/// complete at that record; each names at most [`COMPLETED_PER_RECORD_MAX`] counters. There is none
-/// if there is nothing to record.
+/// Builds a partition's loss acceptance records, each with at most [`LOSSES_PER_RECORD_MAX`]
+/// sequences. The final records also declare the counters `named` complete, at most
+/// [`COMPLETED_PER_RECORD_MAX`] per record. `named` must be sorted. The result is empty if there is
+/// nothing to record.
 pub(crate) fn records(
     partition: Partition,
     losses: &[Loss],
@@ -524,8 +532,8 @@ mod tests {
         assert!(!planned.includes(&lost(1, 2, 5)));
     }
 
-    /// Otherwise it would answer exactly without a batch that another counter holds, or without
-    /// batches that are appended without a copy for it.
+    /// Otherwise the counter would give exact answers that miss a batch which another counter
+    /// holds, or which was never published to its queue.
     #[test]
     fn who_lacks_what_another_holds_or_is_passed_by_is_not_complete_yet() {
         let reports = ["a", "b", "c"].map(|name| CounterReport {
@@ -536,7 +544,7 @@ mod tests {
         let [mut a, b, c] = reports;
         a.holds = of(&[(1, &[1, 2])]);
         let first = [a.clone(), b.clone(), c.clone()];
-        // It has received 3 since. The others may not have reached it in their queues.
+        // `a` has since received batch 3, which may still be in the other counters' queues.
         a.holds = of(&[(1, &[1, 2, 3])]);
         let nothing = Requirement::default();
         let known = PlanInput {

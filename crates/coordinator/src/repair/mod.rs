@@ -52,7 +52,7 @@ impl Default for MaintainOptions {
 /// Why a loss is not accepted.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum AcceptLossError {
-    /// Nothing was appended: some of it is not in the last plan.
+    /// Nothing was appended: part of the request is not in the last plan.
     #[error(
         "the last plan does not list all of this as lost; make a new plan and accept what it lists"
     )]
@@ -134,7 +134,7 @@ impl Coordinator {
                     if let Err(error) = self.drop_unheld(options.timeout).await {
                         tracing::debug!(%error, "read requirement check failed");
                     }
-                    // Each check requests whole positions, so the next one waits as long again.
+                    // A check requests whole positions, so pause before the next check.
                     tokio::time::sleep(options.uncovered_min).await;
                 }
             }
@@ -339,7 +339,7 @@ impl Coordinator {
                 epoch: loss.epoch,
                 sequence: loss.last,
             };
-            // Own batches were confirmed when the plan was made.
+            // The plan lists this coordinator's own batches only if they were confirmed.
             let why = if planned.lasts.contains(&last) {
                 self.may_come(last, Sequence::MAX)
             } else {

@@ -63,8 +63,8 @@ async fn reads_do_not_carry_what_the_floor_has() {
     assert!(world.counters[0].0.lock().carried.0 <= 3);
 }
 
-/// The machine of a counter is restored with its memory. Until its log notices, it is in the same
-/// incarnation.
+/// A counter's machine is restored from a snapshot that includes its memory. Until its log notices,
+/// the counter keeps its incarnation.
 #[tokio::test]
 async fn a_counter_that_went_back_covers_the_whole_floor_again() {
     let world = shown_many().await;
@@ -128,7 +128,7 @@ async fn a_counter_that_was_away_covers_the_whole_floor_again() {
     assert_eq!(world.count(Consistency::Session).await, Ok((70, true)));
 }
 
-/// The floor is not raised for coordinators that only post on, which one counter follows late.
+/// New batches in known epochs do not raise the floor, while one counter lags slightly.
 #[tokio::test]
 async fn coordinators_that_post_on_do_not_raise_the_floor() {
     let world = shown_many().await;

@@ -171,7 +171,7 @@ impl World {
         self.counters.iter().map(take).collect()
     }
 
-    /// Queries every counter, as a round of maintenance does.
+    /// Polls every counter, as a round of maintenance does.
     async fn poll_counters(&self, timeout: Duration) {
         self.coordinator.inner.reader.poll_counters(timeout).await;
     }

@@ -345,8 +345,8 @@ async fn a_coordinator_brought_back_to_an_earlier_moment_repeats_no_barrier() {
         log: world.log.clone(),
         coordinator: World::coordinate(&names, &world.counters, &world.log, later),
     };
-    // An item of another coordinator is acknowledged and waits in every queue, and so does
-    // everything behind it.
+    // An acknowledged item of another coordinator is stuck in every queue, and so are all later
+    // batches.
     brought_back.reach(&[]);
     let strong = brought_back.count(Consistency::Strong).await;
     assert_eq!(strong, Err(ReadError::NoMajority));
@@ -382,7 +382,7 @@ async fn a_strong_read_takes_what_is_known_beyond_the_first_majority() {
     assert_eq!(world.count(Consistency::Strong).await, Ok((1, true)));
 }
 
-/// Another coordinator has copies only with the counters that its configuration names.
+/// Another coordinator publishes only to the counters that its own configuration names.
 #[tokio::test]
 async fn a_majority_is_one_of_what_each_other_coordinator_names_too() {
     let world = World::new(3);
@@ -413,7 +413,7 @@ async fn a_strong_read_needs_a_counter_from_before_the_move() {
     world.counters[2].set(Mode::Gone);
     let without = world.count(Consistency::Strong).await;
     assert_eq!(without, Err(ReadError::NoMajority));
-    // The first move has ended, so its newcomer has got all batches since.
+    // The first move has finished, so its new counter has received all batches since.
     for former in [&["c-p0"][..], &[]] {
         leaving(former);
         assert_eq!(world.count(Consistency::Strong).await, Ok((0, true)));

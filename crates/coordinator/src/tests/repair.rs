@@ -157,7 +157,7 @@ async fn what_was_shown_never_acknowledged_and_lost_is_no_longer_waited_for() {
     assert_eq!(world.coordinator.uncovered_for(), None);
 }
 
-/// The dropped batch followed it, so it was acknowledged.
+/// The remaining batch has a successor (the dropped batch), so it was acknowledged.
 #[tokio::test]
 async fn only_one_batch_of_an_epoch_is_ever_no_longer_waited_for() {
     let world = shown_and_lost().await;
@@ -315,7 +315,7 @@ async fn a_counter_that_stays_silent_is_not_waited_for_again() {
     world.poll_counters(timeout).await;
     let gone = QueryError::Unreachable("gone".into());
     assert_eq!(views().await, [Some(gone.clone()), None]);
-    // It is still reported with its last error, not with that of a timeout.
+    // The counter is still reported with its last error, not with a timeout.
     world.counters[0].set(Mode::Silent);
     assert_eq!(views().await, [Some(gone), None]);
     world.counters[0].set(Mode::Answers);

@@ -55,7 +55,7 @@ pub(super) struct Inside {
     pub carried: (usize, usize),
     /// Whether the epochs that did not change in this incarnation are cold.
     pub cools: bool,
-    /// How many pages of them it has sent.
+    /// How many pages of cold epochs the counter has sent.
     pub pages: u64,
 }
 
@@ -156,7 +156,7 @@ impl Scripted {
         }
     }
 
-    /// Restarts it with what it has.
+    /// Restarts the counter, keeping its data.
     pub(crate) fn restart(&self) {
         let mut inside = self.0.lock();
         inside.life += 1;
@@ -173,7 +173,7 @@ impl Scripted {
         inside.losses += 1;
     }
 
-    /// Restarts it with an empty disk.
+    /// Restarts the counter with an empty disk.
     pub(crate) fn lose_disk(&self) {
         self.restart();
         let mut inside = self.0.lock();

@@ -17,9 +17,9 @@ use headcount_model::{ITEM_HASH_BYTES, TenantItems};
 /// Limits on admitted posts that are not durable yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AdmissionLimits {
-    /// Memory of their items, in bytes.
+    /// Maximum memory of the waiting items, in bytes.
     pub waiting_bytes_max: usize,
-    /// Number of posts.
+    /// Maximum number of waiting posts.
     pub waiting_posts_max: usize,
 }
 
@@ -44,13 +44,13 @@ impl Default for LogState {
     }
 }
 
-/// The pure decision: what is admitted now.
+/// Decides whether a post is admitted. Does no I/O.
 #[derive(Debug)]
 pub(crate) struct Admission {
     limits: AdmissionLimits,
     /// The bytes of admitted posts that are not released.
     pub bytes: usize,
-    /// Their number.
+    /// The number of admitted posts that are not released.
     pub posts: usize,
     /// `false` once the process shuts down: everything is rejected.
     pub is_open: bool,
@@ -118,7 +118,7 @@ impl Admission {
 pub(crate) struct Ticket {
     admission: Arc<Mutex<Admission>>,
     bytes: usize,
-    /// The place of a post among those that wait in several partitions.
+    /// The post's permit from the limit that all partitions share.
     place: Option<Arc<OwnedSemaphorePermit>>,
 }
 
@@ -133,7 +133,7 @@ impl Ticket {
         })
     }
 
-    /// The same, holding the post's place until it is dropped.
+    /// Attaches the post's cross-partition permit, which is held until the ticket is dropped.
     pub(crate) fn at(mut self, place: &Arc<OwnedSemaphorePermit>) -> Self {
         self.place = Some(Arc::clone(place));
         self
@@ -148,8 +148,8 @@ impl Drop for Ticket {
 
 /// Approximate memory of a tenant's items while they wait, in bytes.
 pub(crate) fn waiting_bytes(items: &TenantItems) -> usize {
-    /// The headers of the name and the list, the rounding of allocators, and the entry of the group
-    /// in the batch.
+    /// Overhead per group: the headers of the name and the list, allocator rounding, and the
+    /// group's entry in the batch.
     const GROUP_BYTES: usize = 160;
     GROUP_BYTES + items.tenant.as_str().len() + items.hashes.capacity() * ITEM_HASH_BYTES
 }
@@ -207,7 +207,7 @@ mod tests {
         assert!(ticket(100).is_ok());
     }
 
-    /// The limit would not bound the memory if lists counted without the room that they reserve.
+    /// The limit would not bound memory if it ignored the spare capacity of lists.
     #[test]
     fn waiting_items_count_as_much_as_the_memory_that_they_take() {
         for (chars, capacity) in [(1, 0), (60, 0), (60, 1), (1, 1_000)] {

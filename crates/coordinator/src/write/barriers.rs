@@ -72,7 +72,7 @@ impl Barriers {
     }
 }
 
-/// Appends a barrier. Returns whether the log continues.
+/// Appends a barrier. Returns `false` if the log can take no further appends.
 async fn append(log: &impl Log, id: BatchId, shutdown: &Shutdown) -> bool {
     if shutdown.is_fatal() {
         return false;

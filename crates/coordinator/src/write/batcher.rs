@@ -41,7 +41,7 @@ pub(crate) enum Payload {
 }
 
 impl Payload {
-    /// Whether it has only marks.
+    /// Whether the payload holds only marks (tenant tombstones).
     fn erases(&self) -> bool {
         match self {
             Self::Items(items) => only_erases(items),
@@ -62,9 +62,9 @@ struct PendingPayload {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Durable {
     pub sequence: Sequence,
-    /// The number of its items that were new, if the log reports it.
+    /// The number of the payload's items that were new, if the log reports it.
     pub new: Option<u64>,
-    /// Known if `new` is.
+    /// Readings that may not count as sent. Meaningful only if `new` is `Some`.
     pub misses: Misses,
 }
 
@@ -95,7 +95,7 @@ impl Batcher {
         shutdown: Arc<Shutdown>,
         supervisor: &Supervisor,
     ) -> Self {
-        // Admission allows no more posts.
+        // The capacity equals the admission limit.
         let (queue, receiver) = mpsc::channel(options.admission.waiting_posts_max.max(1));
         let reached = Arc::<Reached>::default();
         let appender = Appender {
@@ -140,21 +140,22 @@ impl Batcher {
     }
 }
 
-/// What a group counts toward the size of a batch: its bytes, or more for readings that take far
-/// more memory in a store.
+/// A group's contribution to the batch size limit: its encoded size, or more for readings that take
+/// far more memory in a store.
 fn gathered_bytes(items: &TenantItems) -> usize {
-    /// The most weight for each byte of a batch.
+    /// How much readings weight counts as one byte of a batch.
     const WEIGHT_PER_BYTE: usize = 8;
     tenant_bytes(items).max(items.readings_weight() / WEIGHT_PER_BYTE)
 }
 
-/// The pure decision: which waiting posts share the next batch.
+/// Decides which waiting posts share the next batch. Does no I/O.
 struct Gathering {
     bytes_max: usize,
     bytes: usize,
     posts: usize,
     closed: bool,
-    /// Whether its posts are erasures. A full disk takes those only without items beside them.
+    /// Whether the batch holds erasures. A full disk accepts erasures only in a batch without
+    /// items.
     erases: bool,
 }
 
@@ -169,8 +170,8 @@ impl Gathering {
         }
     }
 
-    /// Whether `payload` joins this batch. The first one always does, because posts are not split
-    /// here.
+    /// Adds `payload` if it fits, and returns whether it did. The first payload always fits,
+    /// because posts are not split here.
     fn take(&mut self, payload: &Payload) -> bool {
         let erases = payload.erases();
         self.closed |= erases != self.erases;
@@ -209,7 +210,7 @@ async fn run(
         let mut gathering = Gathering::new(bytes_max.min(batch_bytes_max));
         while let Some(waiting) = next {
             if waiting.done.is_closed() {
-                // Its client gave up before any of it was appended, so it is dropped.
+                // The client gave up before anything was appended, so drop the post.
             } else if gathering.take(&waiting.payload) {
                 posts.push(waiting);
             } else {
@@ -243,7 +244,7 @@ struct Appender<L> {
 
 impl<L: Log> Appender<L> {
     /// Makes the payloads of `posts` durable, sends each post its result, and leaves `posts` empty.
-    /// Returns whether the log continues.
+    /// Returns `false` if the log can take no further appends.
     async fn append(&mut self, posts: &mut Vec<PendingPayload>) -> bool {
         let (batch, shares) = seal(self.next, posts);
         let new = match self.append_batch(batch).await {
@@ -303,7 +304,8 @@ impl<L: Log> Appender<L> {
                         waiting.push_front(part);
                     }
                 }
-                // A part of it is already counted, so it must not be reported as rejected.
+                // An earlier part is already durable, so the posts must not be reported as
+                // rejected.
                 Err(AppendError::Full(_)) if has_begun => return Err(WriteError::LogEnded),
                 Err(error) => return Err(self.failed(error)),
             }
@@ -328,15 +330,15 @@ impl<L: Log> Appender<L> {
         let span = tracing::debug_span!("batch", %partition, %epoch, sequence);
         let appended = traced(span, || self.log.append(batch)).await;
         let new = appended.inspect_err(|error| {
-            // No counter holds it or ever will: one that holds a batch of this id got it from a
-            // clone.
+            // No counter will ever receive a rejected batch, so a counter that holds this id got it
+            // from a clone.
             if matches!(error, AppendError::Full(_) | AppendError::TooLarge { .. }) {
                 self.reached.handed.store(sequence - 1, Ordering::Release);
             }
         })?;
         self.append_seconds.record(started.elapsed());
         if self.shutdown.is_fatal() {
-            // If there is a clone, counters may have applied its batch instead of this one.
+            // If there is a clone, counters may have applied the clone's batch instead.
             return Err(AppendError::OutcomeUnknown);
         }
         // Stored before any client gets its answer, so that a read that begins afterwards requires
@@ -519,7 +521,7 @@ mod limit_tests {
         assert_eq!(supervisor.unasked(), None);
     }
 
-    /// Nothing of the post is counted then, so it is only rejected, and the epoch goes on.
+    /// No part of the post is durable yet, so the post is rejected and the epoch continues.
     #[tokio::test]
     async fn a_first_part_that_finds_no_room_ends_nothing() {
         let log = scripted();

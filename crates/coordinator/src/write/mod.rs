@@ -1,4 +1,4 @@
-//! The way of a post: admission, the batchers of its partitions, its acknowledgement.
+//! The write path: admits a post, passes it to the batchers of its partitions, and acknowledges it.
 //!
 //! Invariant: a post is acknowledged only after the append of each of its batches returned `Ok`. An
 //! error distinguishes a rejection from an unknown outcome.
@@ -41,22 +41,23 @@ pub enum WriteError {
     /// Rejected: the named counter is too far behind.
     #[error("the counter {0} is too far behind")]
     CountersLag(String),
-    /// Rejected: it needs a batch format that the named nodes have not announced.
+    /// Rejected: the post needs a batch format that the named nodes have not announced.
     #[error("these nodes run an earlier release, or are not heard: {0}")]
     OlderCounter(String),
-    /// Rejected: it needs a batch format of which it is not known yet whether all nodes read it.
+    /// Rejected: it is not known yet whether all nodes can read the batch format that the post
+    /// needs.
     #[error("this node does not know yet which releases the others run")]
     FormatUnknown,
     /// Rejected: the disk is full.
     #[error("the disk is full")]
     DiskFull,
-    /// Rejected: its batch exceeds the size limit of the log, given in bytes, and cannot be split.
+    /// The batch exceeds the log's size limit, given in bytes, and cannot be split.
     #[error("the broker accepts messages of at most {0} bytes")]
     TooLarge(usize),
-    /// Some of its items were rejected, and others may count: they are in other partitions.
+    /// Some partitions rejected their items, while items in other partitions may count.
     #[error("some of the items were rejected")]
     PartlyRejected,
-    /// Unknown outcome: it did not become durable in time, but still may.
+    /// Unknown outcome: the post did not become durable in time, but still may.
     #[error("the items did not become durable in time")]
     TimedOut,
     /// Unknown outcome: the log ended during the append.
@@ -80,7 +81,7 @@ impl WriteError {
         }
     }
 
-    /// One error for each label.
+    /// One error for each value of the metric's `reason` label.
     const KINDS: [Self; 10] = [
         Self::Overloaded,
         Self::Closed,
@@ -94,8 +95,8 @@ impl WriteError {
         Self::LogEnded,
     ];
 
-    /// Makes the metric of posts that were not acknowledged appear with 0 for each kind, so that
-    /// its first increase is visible.
+    /// Initializes the rejection metric to 0 for each reason, so that its first increase is
+    /// visible.
     fn begin_metric() {
         for error in Self::KINDS {
             let rejected = metrics::counter!(telemetry::POSTS_REJECTED, "reason" => error.reason());
@@ -103,7 +104,7 @@ impl WriteError {
         }
     }
 
-    /// The label in the metric of posts that were not acknowledged.
+    /// The `reason` label in the metric of unacknowledged posts.
     pub(super) fn reason(&self) -> &'static str {
         match self {
             Self::Overloaded => "overloaded",
@@ -128,7 +129,7 @@ pub struct Receipt {
     /// The number of its items that were counted for the first time, if the log reports it. If
     /// several concurrent posts contain the same new item, only one of them counts it.
     pub new: Option<u64>,
-    /// Its readings that may not count as they were sent. They are known if `new` is.
+    /// The post's readings that may not count as sent. Meaningful only if `new` is `Some`.
     pub misses: Misses,
 }
 
@@ -235,13 +236,13 @@ impl Writer {
         self.write_admitted(items, admitted).await
     }
 
-    /// Admits items, which are not empty, or rejects them.
+    /// Admits or rejects `items`, which must not be empty.
     pub(super) fn admit(&self, items: &GroupedItems) -> Result<Ticket, WriteError> {
         let bytes = items.iter().map(waiting_bytes).sum();
         self.admission().and_then(|to| Ticket::new(to, bytes))
     }
 
-    /// Makes items durable that were admitted.
+    /// Makes admitted items durable, and records the outcome in the metrics.
     pub(super) async fn write_admitted(
         &self,
         items: GroupedItems,
@@ -301,6 +302,6 @@ impl Writer {
     }
 }
 
-/// Barriers that may wait in addition to those of strong reads: for the startup read, maintenance
-/// and loss plans.
+/// Barrier requests that may wait besides strong reads: for the startup read, maintenance and loss
+/// plans.
 const OTHER_BARRIERS_MAX: usize = 16;

@@ -371,7 +371,7 @@ async fn each_post_is_told_what_was_new_of_it() {
     assert_eq!(told, [1, 1, 0, 1]);
 }
 
-/// The second part finds no room, and a third one waits behind it.
+/// The second of three parts fails because the disk is full.
 #[tokio::test]
 async fn a_post_that_is_counted_in_part_is_not_reported_as_rejected() {
     let log = scripted();
