@@ -31,14 +31,14 @@ pub struct AddArgs {
     /// The API key.
     #[command(flatten)]
     pub key: KeyArgs,
-    /// Tenant of the items.
+    /// Tenant to count the ids for.
     #[arg(value_name = "TENANT", required = true, allow_negative_numbers = true)]
     pub tenant: Option<String>,
-    /// Id of an item.
+    /// Ids to add. An id that the tenant already has is not counted again.
     #[arg(value_name = "ID", required = true, allow_negative_numbers = true)]
     pub ids: Vec<String>,
-    /// Time of the ids, which makes them events for `headcount usage`: like 2025-05-01T12:00:00Z, a
-    /// Unix time, or now.
+    /// Record the ids as events at this time, for `headcount usage`: a time such as
+    /// 2025-05-01T12:00:00Z, a Unix time, or now.
     #[arg(long, value_name = "TIME", value_parser = event_time)]
     pub time: Option<i64>,
     /// How long to retry.

@@ -22,8 +22,8 @@ pub struct UrlArgs {
 /// The API key of a client command.
 #[derive(Debug, Clone, Args)]
 pub struct KeyArgs {
-    /// API key, if the service has any. Other users of the machine can see the flag: set
-    /// HEADCOUNT_KEY instead.
+    /// API key, if the service requires one. Prefer HEADCOUNT_KEY: other users of this machine can
+    /// see command lines.
     #[arg(
         long,
         env,
@@ -75,14 +75,16 @@ pub struct CountArgs {
     /// Print one JSON object, as the API returns it.
     #[arg(long)]
     pub json: bool,
-    /// Tenant whose count to print. If a count is not exact, its line says so, and the exit status
-    /// is 1 unless the level is eventual.
+    /// Tenants whose counts to print. A count that is not exact is marked in the output.
     #[arg(value_name = "TENANT", required = true)]
     pub tenants: Vec<String>,
-    /// What the counts must include.
+    /// Which acknowledged posts the counts must include: session (this coordinator's; the default),
+    /// strong (every coordinator's) or eventual (no guarantee, no waiting). Except with eventual,
+    /// the exit status is 1 if the result is not exact.
     #[arg(long, value_name = "LEVEL", value_parser = ["session", "strong", "eventual"])]
     pub consistency: Option<String>,
-    /// Token of a post that the counts must include; several with commas between them.
+    /// Wait until the counts include a post: pass the token from that post's response. Separate
+    /// several tokens with commas.
     #[arg(long, value_name = "TOKEN")]
     pub after: Option<String>,
     /// How long to retry.
@@ -99,7 +101,8 @@ pub struct HealthArgs {
     /// Print a JSON object.
     #[arg(long)]
     pub json: bool,
-    /// Check readiness instead of liveness; with a value only for writes, or only for reads.
+    /// Check readiness instead of liveness. Use --ready=writes or --ready=reads to check only one
+    /// of the two.
     #[arg(long, value_name = "FOR", num_args = 0..=1, require_equals = true)]
     pub ready: Option<Option<Purpose>>,
 }
@@ -116,7 +119,7 @@ pub struct StatusArgs {
     /// Print a JSON object; with --watch one per line.
     #[arg(long)]
     pub json: bool,
-    /// Show it again every two seconds, until Ctrl-C.
+    /// Refresh every two seconds, until Ctrl-C.
     #[arg(long)]
     pub watch: bool,
 }
@@ -124,9 +127,9 @@ pub struct StatusArgs {
 /// What a node must be ready for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Purpose {
-    /// To accept posts.
+    /// The node can accept posts.
     Writes,
-    /// To answer exactly.
+    /// The node can return exact counts.
     Reads,
 }
 

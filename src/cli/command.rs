@@ -24,7 +24,7 @@ use super::usage::{CohortsArgs, UsageArgs};
 use crate::config::{CoordinatorArgs, CounterArgs, InvalidSetting, ServeArgs, StoreArgs};
 
 const EXAMPLES: &str = "\
-Start the service, alone on this machine:
+Start a single node on this machine:
   headcount serve
 
 Count an item, and ask for the count:
@@ -39,9 +39,14 @@ Load a file, and ask again:
 Write every tenant's count to a file:
   headcount export > counts.csv";
 
-/// Counts items per tenant, each item once, and never loses or doubles one, whatever crashes.
+/// Counts distinct ids and sums amounts per tenant, exactly once, for usage billing and active
+/// users.
 ///
-/// Without a command it runs `headcount serve`.
+/// A tenant is whatever you count for, such as a customer. An item is an id of a tenant, and an
+/// event is an item with a time. A reading carries amounts for meters (such as tokens), and
+/// dimensions to group them by (such as model).
+///
+/// Without a command, headcount runs `headcount serve`.
 #[derive(Debug, Parser)]
 #[command(name = "headcount", version, after_help = EXAMPLES,
           override_usage = "headcount [COMMAND]")]
@@ -53,39 +58,39 @@ pub(super) struct CommandLine {
 /// A command with its arguments.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Run the whole service in this process.
+    /// Run the whole service as a single node.
     ///
-    /// It accepts items, counts them and stores them in its data directory, which it creates if it
-    /// is missing.
+    /// The service accepts items, events and readings over HTTP, and stores them in --data-dir,
+    /// which is created if missing. No broker or database is needed.
     ///
-    /// Each setting is a flag, an environment variable or a key of the settings file (with _ for
-    /// -), in this order of precedence. On SIGTERM or Ctrl-C the service answers the requests in
-    /// flight and stops.
+    /// Each setting can be a flag, an environment variable or a key in the --config file (with _
+    /// for -), in this order of precedence. On SIGTERM or Ctrl-C the service finishes the requests
+    /// in flight and stops.
     Serve(Box<ServeArgs>),
-    /// Run a coordinator of a cluster: HTTP API, publishing to RabbitMQ.
+    /// Run a cluster coordinator: serves the HTTP API, publishes to RabbitMQ.
     ///
-    /// A coordinator accepts items over HTTP, publishes them to RabbitMQ for every counter, and
+    /// A coordinator accepts items over HTTP, publishes them to RabbitMQ for the counters, and
     /// answers reads by querying the counters. Several coordinators may run at the same time.
     ///
-    /// It declares the queues of the counters named by --counters, so that items posted before the
-    /// first start of a counter are kept for it.
+    /// The coordinator declares a queue for each counter in --counters, so a counter also receives
+    /// the items posted before its first start.
     Coordinator(Box<CoordinatorArgs>),
-    /// Run a counter of a cluster: consumes from RabbitMQ, stores counts.
+    /// Run a cluster counter: consumes from RabbitMQ, stores the data.
     ///
-    /// A counter consumes batches from its queue in RabbitMQ, counts each item once, stores the
-    /// result on disk, and answers coordinators and other counters. Its name and its data directory
-    /// belong together.
+    /// A counter consumes batches from its RabbitMQ queue, counts each item once, stores the result
+    /// on disk, and answers coordinators and other counters. Always start a data directory with the
+    /// same --name.
     Counter(Box<CounterArgs>),
     /// Run a throwaway service with generated events and readings, to try the dashboard.
     ///
-    /// Its tenants are named demo-..., and have made-up users for the last 120 days. The data are
-    /// in a temporary directory, which is deleted on SIGTERM or Ctrl-C. Settings in the environment
-    /// or in a file do not apply.
+    /// The tenants are named demo-..., and have made-up users for the last 120 days. The data is
+    /// kept in a temporary directory, which is deleted on SIGTERM or Ctrl-C. Settings in the
+    /// environment or in a file are ignored.
     Demo(DemoArgs),
-    /// Count ids for a tenant; safe to run again.
+    /// Add ids to a tenant's count; safe to run again.
     ///
-    /// The command prints how many ids were accepted and, if the service tells, how many were new.
-    /// The exit status is 0 only if every id was acknowledged.
+    /// Prints how many ids were accepted and, if the service reports it, how many were new. The
+    /// exit status is 0 only if every id was acknowledged.
     #[command(after_help = "\
 Count two ids:
   headcount add asd 5 6
@@ -96,26 +101,27 @@ Count an id as seen now, for headcount usage:
 Put -- before a tenant or id that may begin with a hyphen:
   headcount add -- asd -x7")]
     Add(AddArgs),
-    /// Print the counts of tenants.
+    /// Print the number of distinct ids of one or more tenants.
     Count(CountArgs),
     /// List the tenants with their counts, ordered by name.
     Tenants(TenantsArgs),
     /// Write every tenant's count to standard output, as CSV or NDJSON.
     ///
-    /// The list is read and written page by page, each as of its own moment. The exit status is 0
-    /// only if it is complete, and every page is as exact as asked for.
+    /// The export is read page by page, so it is not a snapshot: later pages may include newer
+    /// posts. The exit status is 0 only if the output is complete and meets --consistency.
     ///
-    /// In CSV, a name that a spreadsheet would take for a formula gets an apostrophe before it.
-    /// NDJSON has every name unchanged.
+    /// In CSV, a name that a spreadsheet would run as a formula is prefixed with an apostrophe.
+    /// NDJSON leaves every name unchanged.
     #[command(after_help = "\
 Export all tenants, or some:
   headcount export > counts.csv
   headcount export --prefix eu- --format ndjson")]
     Export(ExportArgs),
-    /// Print how many ids a tenant, or each tenant, has in a period; or the sum of a meter.
+    /// Print the number of ids in a period, or the sum of a meter, for one tenant or all.
     ///
-    /// Without --meter, only events count: items that were posted to /events, or loaded or added
-    /// with a time. The exit status is 0 only if the answer is complete, and as exact as asked for.
+    /// Without --meter, only events are counted: items that were posted to /events, or loaded or
+    /// added with a time. The exit status is 0 only if the output is complete and meets
+    /// --consistency.
     #[command(after_help = "\
 Active users on each day of this month:
   headcount usage acme --step day --tz Europe/Berlin
@@ -132,12 +138,14 @@ Tokens by model on each day of this month:
 Users who spent tokens this month, for each tenant:
   headcount usage --meter tokens --measure distinct --of user")]
     Usage(UsageArgs),
-    /// Print how many of a tenant's new ids came back in each later bucket.
+    /// Print retention: how many of a tenant's new ids came back later.
     ///
-    /// A cohort is the ids whose earliest time ever is in one bucket. Column +k of the table has
-    /// the share of them that was seen k buckets later, and the average weighs cohorts by their
-    /// size. A period has at most 100 buckets. Only events count. The exit status is 0 only if the
-    /// answer is as exact as asked for.
+    /// With --step month, for example, January's cohort is the ids first seen in January, and its
+    /// column +2 shows the share of those ids seen in March. The average is weighted by cohort
+    /// size.
+    ///
+    /// Only events (items with a time) are counted, and the period may have at most 100 steps. The
+    /// exit status is 0 only if the result meets --consistency.
     #[command(after_help = "\
 Retention by month:
   headcount cohorts acme --from 2025-01-01 --to 2026-01-01 --step month
@@ -145,65 +153,71 @@ Retention by month:
 Counts by week, for a spreadsheet:
   headcount cohorts acme --from 2025-01-06 --to 2025-06-30 --step week --format csv")]
     Cohorts(CohortsArgs),
-    /// Print the readings behind a total, of a tenant or of all.
+    /// List the readings behind a total, for one tenant or all.
     ///
-    /// Tenants are ordered by name, and their readings by time. Only versions and values that count
-    /// are listed, so they add up to the sums of usage --meter. Each page is as of its own moment.
-    /// The exit status is 0 only if the list is complete, and as exact as asked for.
+    /// Tenants are ordered by name, and their readings by time. Voided readings and values replaced
+    /// by a correction are omitted, so the list adds up to the sums of `headcount usage --meter`.
+    ///
+    /// The list is read page by page, so it is not a snapshot: later pages may include newer posts.
+    /// The exit status is 0 only if the output is complete and meets --consistency.
     #[command(after_help = "\
 The readings behind a line of May's invoice:
   headcount readings acme --from 2025-05-01 --to 2025-06-01 --meter tokens --where model:large
 
-The newest ones:
+The newest readings:
   headcount readings acme --order desc | head
 
 Copy all readings to another service:
   headcount readings --format ndjson | headcount load --readings --url other:3000")]
     Readings(ReadingsArgs),
-    /// Close a billing period into a folder; safe to run again.
+    /// Close a billing period, and write its totals to a folder; safe to run again.
     ///
-    /// A closing has the period's readings and totals, and adjustments for what has changed in
-    /// earlier periods: late readings, corrections and voids. So each reading is billed once across
-    /// all closings, and none is rewritten. Folders must not share a tenant.
+    /// Each run adds a closing to the folder: the period's readings and totals, plus adjustments
+    /// for late readings, corrections and voids in earlier periods. Each reading is billed once,
+    /// and no closing is ever rewritten. Repeating the --to of an earlier closing prints that
+    /// closing again.
     ///
-    /// The command stops if the service has lost what is billed, as after a restore. With the --to
-    /// of an earlier closing, it prints that again.
+    /// The API key needs the read scope for all tenants that the folder covers: a tenant that the
+    /// key cannot see is not billed. Do not bill the same tenant, meter and period in two folders.
+    ///
+    /// The command fails if the service has lost readings that were already billed, for example
+    /// after a restore. Post them again, or use --refund-missing.
     #[command(after_help = "\
 Close May:
   headcount close books --meter tokens --by model --from 2025-05-01 --to 2025-06-01
 
-Close June, with what has changed in May:
+Close June, with adjustments for May:
   headcount close books --from 2025-06-01 --to 2025-07-01")]
     Close(CloseArgs),
     /// Check that a node is alive; fails if it is not.
     Health(HealthArgs),
     /// Show the state of a service or a cluster; fails if something is wrong.
     ///
-    /// The command asks a coordinator whether it accepts posts and answers exactly, and for the
-    /// state of every counter, with the reasons if something is wrong.
+    /// Shows whether the service accepts posts and returns exact counts, the state of every
+    /// counter, and the reason for each problem. The API key needs the metrics scope.
     Status(StatusArgs),
-    /// Post the items of files, in batches; safe to run again.
+    /// Load items, events or readings from files; safe to run again.
     ///
-    /// It reads CSV and other delimited text, NDJSON and JSON arrays, also compressed with gzip or
-    /// zstd, and Parquet and xlsx if it was built with these features. The content decides, not the
-    /// name. No item counts twice.
+    /// Reads CSV and other delimited text, NDJSON and JSON arrays, either plain or compressed with
+    /// gzip or zstd. Builds with the Parquet and xlsx features also read those formats. The format
+    /// is detected from the content, not the file name. No item counts twice.
     ///
-    /// Values stay byte for byte, apart from spaces around unquoted fields. The first invalid row
-    /// ends the load, and the rows before it are loaded. Items from a pipe are posted when the
-    /// oldest is a second old, and on SIGTERM or Ctrl-C.
+    /// Values are kept byte for byte, except that spaces around unquoted fields are trimmed. The
+    /// load stops at the first invalid row, after loading the rows before it. Rows from a pipe are
+    /// posted once the oldest has waited a second, and on SIGTERM or Ctrl-C.
     ///
-    /// Requests without an answer and those answered with 5xx, 429 or 408 are retried, after the
-    /// delay that the answer asks for. Batches that are too large (413) or too slow (408) are
-    /// halved. Redirects are not followed. The exit status is 0 only if every row was
-    /// acknowledged or left out by --null.
+    /// A request is retried if it gets no response, 5xx, 429 or 408, after any delay that the
+    /// response asks for. A batch that is too large (413) or too slow (408) is split in half.
+    /// Redirects are not followed. The exit status is 0 only if every row was acknowledged or
+    /// skipped by --null.
     #[command(after_help = "\
 See how a file would be read:
   headcount load items.csv --dry-run
 
-Count customers by country, without the rows that have none:
+Count customers by country, skipping rows where either is empty:
   headcount load sales/*.csv.gz --id-column CustomerID --tenant-column Country --null ''
 
-Load them with their times, for headcount usage:
+Load events with their times, for headcount usage:
   headcount load logins.csv --time-column created_at --tz Europe/Berlin
 
 Load amounts, for headcount usage --meter:
@@ -215,119 +229,131 @@ Load what headcount readings has exported:
 Count a list of ids for one tenant:
   headcount load ids.txt --no-header --tenant acme")]
     Load(LoadArgs),
-    /// Take ids out of the count and of every period, for ever; safe to run again.
+    /// Permanently remove ids from the count and from every period; safe to run again.
     ///
-    /// A voided id never counts again, even if it is posted later. To correct a wrong load and load
+    /// A voided id never counts again, even if it is posted later. To undo a wrong load and load
     /// the same ids again, use `headcount erase --reopen` instead.
     ///
-    /// If all arguments are files, they are read as by `headcount load`. If none is or looks like a
-    /// file, they are a tenant and its ids. Anything between is refused. A key needs the scope
-    /// delete.
+    /// Pass either a tenant and its ids, or files, which are read as by `headcount load`. A mix of
+    /// the two is refused, so use --tenant and --id for names that look like files. The API key
+    /// needs the delete scope.
     Void(VoidArgs),
-    /// Erase tenants with all their items, permanently.
+    /// Permanently erase tenants with all their data.
     ///
-    /// The command shows what would go, and asks. An erased tenant counts 0, leaves the lists, and
-    /// its items are refused. In a cluster its name cannot come back. A key needs the scope delete.
+    /// Shows what would be erased, and asks for confirmation. An erased tenant has a count of 0 and
+    /// is no longer listed, and posts to it are rejected. On a single node, --reopen makes the name
+    /// usable again; in a cluster the name can never be reused. The API key needs the delete scope.
     Erase(EraseArgs),
-    /// Remove erased tenants, or also voided readings, from the disks now.
+    /// Remove the data of erased tenants, and optionally voided readings, from disk now.
     ///
-    /// Every counter rewrites the files that have such data, while the service runs. The exit
-    /// status is 0 only if all have done so. Ctrl-C ends only the waiting. The names of the tenants
-    /// remain, and so do backups and the queues of counters that are down.
+    /// Every counter rewrites the affected files while the service keeps running. The exit status
+    /// is 0 only if all counters finished. Ctrl-C stops the waiting, but not the purge.
+    ///
+    /// The names of erased tenants stay on disk. Backups, and the queues of counters that are down,
+    /// are not purged.
     Purge(PurgeArgs),
-    /// Generate load on a coordinator, measure it, check its counts.
+    /// Measure a service's throughput and latency, and verify its counts.
     ///
-    /// Each connection sends its next request once the previous one is answered (a closed loop).
-    /// With --rate, requests are due at fixed times however slow the answers are, and latency is
-    /// measured from the time a request was due (an open loop), so that time spent waiting behind a
-    /// slow answer is included. Requests go to http:// or unix:/path; proxies are not used.
+    /// By default each connection sends its next request once the previous one is answered (a
+    /// closed loop). With --rate, requests follow a fixed schedule (an open loop). Latency is then
+    /// measured from the scheduled time, so it includes the wait behind a slow response. --url must
+    /// be http:// or unix:/path; proxies are not used.
     ///
-    /// Tenants and ids are new for each run, so that afterwards every tenant's count can be
-    /// compared with the acknowledged ids. In a closed loop, a request that is refused or not
-    /// answered is sent again until it is acknowledged; one that never is stays in doubt: its items
-    /// may or may not count. The exit status is 0 only if the counts are right.
+    /// Each run uses new tenants and ids, and finally compares every tenant's count with the
+    /// acknowledged ids. The exit status is 0 only if they agree. A closed loop retries rejected
+    /// and unanswered requests. A request that is never acknowledged is "in doubt": its items may
+    /// or may not count.
     ///
-    /// Its tenants stay until `headcount erase --prefix`: prefer a data directory of its own.
+    /// The generated tenants remain until you run `headcount erase --prefix`, so prefer a service
+    /// with a throwaway data directory.
     #[command(after_help = headcount_loadgen::EXAMPLES)]
     Bench(BenchArgs),
     /// Delete the queue of a counter that will not come back.
     ///
-    /// The queue would otherwise grow without limit. Every batch in it is also in the queues of the
-    /// other counters.
+    /// The queue would otherwise grow without limit. Its batches are deleted with it. Other
+    /// replicas normally have them too, but the queue may hold the only copy: if the partition has
+    /// a single replica, or if this replica is still leaving after a placement change. Check with
+    /// `headcount status` that another replica is complete; during a placement change, that must be
+    /// one of the old replicas. See docs/partitions.md.
     ///
-    /// The name can't be used again: a successor needs a new name. The command is refused while a
-    /// running node names the counter, so restart the coordinators without it first.
+    /// First stop the counter, and restart the coordinators without it in --counters: the command
+    /// is refused while a running node lists the counter. The name can't be reused, so give a
+    /// replacement a new name.
     RemoveCounter(RemoveCounterArgs),
-    /// Accept that batches, or the history of counters, are permanently lost.
+    /// Declare missing data permanently lost, so that counts can be exact again.
     ///
-    /// Counts can then be exact again without them.
+    /// This is a last resort. First bring back every counter and disk that can be recovered. After
+    /// a change of brokers, first let the counters drain their queues on the old broker.
     ///
-    /// Without EPOCH and FROM-TO the command asks the coordinator what is missing: batches that no
-    /// counter holds, and counters that are not complete while no complete counter is left.
-    /// Everything listed is then treated as lost, and the counters continue with what they hold.
-    /// First bring back every counter and disk that can still come back. After a change of brokers,
-    /// first let the counters empty their queues on the old broker.
+    /// Without EPOCH and FROM-TO, the command lists what is missing: batches that no counter holds,
+    /// and incomplete counters that have no complete peer to catch up from. Once you confirm, the
+    /// missing data is treated as lost, and the counters continue with the data they hold.
     ///
-    /// Each counter is accepted with the loss that it had when it was listed. A counter that
-    /// restarts or loses data again before the acceptance reaches it does not become complete; the
-    /// command names it at the end. The last batch of an epoch does not count as lost while its
-    /// coordinator was heard in the last 60 seconds: accept it at that coordinator, or stop that
-    /// coordinator and wait 60 seconds.
+    /// Only the listed losses are accepted. A counter that restarts or loses more data in the
+    /// meantime stays incomplete, and is named at the end.
+    ///
+    /// A coordinator's latest batch is not treated as lost until that coordinator has been silent
+    /// for 60 seconds. To accept the loss of that batch, point --url at that coordinator, or stop
+    /// the coordinator and wait 60 seconds.
     AcceptLoss(AcceptLossArgs),
     /// Remove a batch that can't be decoded from a stopped counter's queue.
     ///
-    /// A counter that meets such a batch at the head of its queue stops consuming, keeps answering
-    /// from what it holds, and reports it in /counters and /readyz. Stop the counter, run this
-    /// command, then start the counter.
+    /// A counter that reaches such a batch stops consuming, keeps serving the data it has, and
+    /// reports the problem in /counters and /readyz. First try a release that can decode the batch,
+    /// which loses nothing. Otherwise stop the counter, run this command, and start the counter
+    /// again.
     ///
-    /// First try a release that can decode the batch: then nothing is lost. A skipped batch makes
-    /// the counter not complete: it must catch up from a complete counter that has the batch. If no
-    /// counter could decode it, its items are lost.
+    /// The counter is then incomplete until it has caught up from a complete peer that has the
+    /// batch. If no counter could decode the batch, its items are lost.
     SkipPoison(SkipPoisonArgs),
-    /// Delete and declare again a counter's queue that is beyond repair.
+    /// Delete and recreate a counter's queue that is beyond repair.
     ///
-    /// A quorum queue that lost the disks of most of its members neither accepts nor delivers
-    /// messages. First start every RabbitMQ node whose disk is not lost: then the queue may
-    /// recover, and nothing is lost.
+    /// A quorum queue stops accepting and delivering messages when a majority of its members lose
+    /// their disks. First start every RabbitMQ node that still has its disk: the queue may then
+    /// recover without loss.
     ///
-    /// The queue is deleted with everything in it. The counter may run meanwhile; it is not
-    /// complete until it has caught up from a complete counter. Items that were in this queue only
-    /// are lost, and no count is exact until the loss is accepted.
+    /// All messages in the queue are deleted. The counter may keep running, but is incomplete until
+    /// it has caught up from a complete peer. If any items were only in this queue, they are lost,
+    /// and no count is exact until you run `headcount accept-loss`.
     ///
-    /// The command is refused while the queue can be consumed.
+    /// Without --force, the command is refused while the queue can still be consumed.
     RemakeQueue(RemakeQueueArgs),
-    /// Check every file and recount every tenant from the stored items (service stopped).
+    /// Check every file and recount every tenant (stop the service first).
     ///
-    /// Lists every damaged place, or the tenants whose counts differ. --data-dir names the stopped
-    /// service's directory, a copy of it, or a backup; it is only read. If it has several
-    /// partitions, each one is checked, and so is that its items belong to it.
+    /// Lists any damage, or the tenants whose stored count differs from the recount. --data-dir can
+    /// be a stopped service's directory, a copy or a backup, and is not modified. With several
+    /// partitions, the command also checks that every item is in the right partition.
     Verify(StoreArgs),
-    /// Make a data directory from what can be read of a damaged one (service stopped).
+    /// Copy the readable data out of a damaged data directory (stop the service first).
     ///
-    /// A damaged data directory does not open, because its counts would be wrong. If there is no
-    /// backup, this command makes a new one without the items that cannot be read. `headcount
-    /// verify` lists them before: how many, and of which tenants at most. If the journal is
-    /// damaged, what was committed after the damage is missing, too.
+    /// The service refuses to open a damaged data directory, because the counts would be wrong. If
+    /// you have no backup, this command creates a new directory without the unreadable items. Run
+    /// `headcount verify` first to see how many items that is, and which tenants may be affected.
+    /// If the journal is damaged, everything committed after the damaged record is lost too.
     ///
-    /// --data-dir may also name a damaged backup, as a directory or a file.
+    /// --data-dir is not modified, and may also be a damaged backup directory or file.
     ///
-    /// Post the missing items again if you can: no item counts twice.
+    /// Afterwards, post the missing items again if you can: no item counts twice.
     Salvage(SalvageArgs),
-    /// Copy a data directory into another number of partitions (service stopped).
+    /// Copy a data directory into a different number of partitions (stop the service first).
     ///
-    /// The old directory is only read. The new one has all its items and API keys, and appears only
-    /// after they were read from it again. It needs twice the disk space of the old one meanwhile.
+    /// The old directory is not modified. The new directory gets all data and API keys, and appears
+    /// only after it has been verified. The copy temporarily needs twice the old directory's disk
+    /// space.
     ///
-    /// For a cluster, stop its coordinators, restore a backup of it, divide that, and begin a new
-    /// cluster with the result: docs/partitions.md has the steps.
+    /// For a cluster, stop all posts and then take a fresh backup: anything posted after the backup
+    /// is lost. Stop the nodes, restore the backup, repartition the restored directory, and start a
+    /// new cluster from the result. docs/partitions.md has the steps.
+    ///
+    /// After repartitioning, write the next backup to an empty directory.
     #[command(after_help = "\
 Divide a service into four partitions:
   headcount repartition --data-dir headcount-data --into 4 --to divided
   headcount serve --data-dir divided --partitions 4")]
     Repartition(RepartitionArgs),
-    /// Show where partitions lie; add and remove counters that share them.
+    /// Show which counters hold which partitions; add or remove counters.
     #[command(after_help = "\
-With the settings of the nodes, here as variables:
+Use the same settings as the nodes:
   export HEADCOUNT_PARTITIONS=4 HEADCOUNT_COUNTERS_FILE=counters.txt
 
 See what a fifth counter would get, start it, and let it join:
@@ -341,13 +367,13 @@ Spread the partitions of a counter that will not come back over the others:
         #[command(subcommand)]
         command: Box<PlacementCommand>,
     },
-    /// Make, list and revoke API keys.
+    /// Create, list and revoke API keys.
     Key {
         /// What to do.
         #[command(subcommand)]
         command: KeyCommand,
     },
-    /// Change a whole cluster.
+    /// Apply a change to a whole cluster.
     Cluster {
         /// What to do.
         #[command(subcommand)]
@@ -355,35 +381,38 @@ Spread the partitions of a counter that will not come back over the others:
     },
     /// Back up a running service or cluster.
     ///
-    /// The backup has every item that was acknowledged before the command began. With the URL of a
-    /// coordinator, each partition comes from a complete replica. The command verifies all
-    /// checksums and recounts the new files before it replaces the previous backup in the
-    /// directory, and refuses if that has changes which the service lacks. Only missing and damaged
-    /// files are sent, so give each service a directory of its own.
+    /// The backup contains everything acknowledged before the command started. If --url is a
+    /// coordinator, each partition is copied from a complete replica.
     ///
-    /// The cluster's secret is needed. If there is none, run the command on the machine of the
-    /// service, as its user or as root.
+    /// Backups to a directory are incremental: only missing and damaged files are transferred, so
+    /// give each service its own directory. The previous backup is replaced only after all
+    /// checksums are verified and the new files are recounted. The command is refused if the
+    /// previous backup has changes that the service lacks.
+    ///
+    /// Pass --cluster-secret-file. If the service has no secret, run the command on the service's
+    /// machine, as the service's user or as root.
     #[command(after_help = "\
-Back up the service on this machine every hour:
+Back up the service on this machine; run it again to update the backup:
   headcount backup --to /backups/headcount
 
 Keep each backup as one file:
   headcount backup --to - > new.backup && mv new.backup headcount.backup")]
     Backup(BackupArgs),
-    /// Make a data directory from a backup.
+    /// Create a data directory from a backup.
     ///
-    /// The data directory must be empty or missing. It gets all partitions, or with --name those of
-    /// one counter. The backup of a cluster knows its counters and replicas; set them for another
-    /// cluster. Items that were acknowledged after the backup are missing; post them again if you
-    /// can.
+    /// --data-dir must be empty or missing. All partitions are restored, unless --name selects one
+    /// counter's partitions. A cluster's backup records its counters and replicas, so set
+    /// --counters and --replicas only to restore into a different layout. Items acknowledged after
+    /// the backup are missing: post them again if you can.
     ///
-    /// A counter that has a complete peer needs no backup: start it with an empty data directory.
-    /// If you restore it nevertheless, it gets the newer posts from its peers. A backup that has
-    /// forked from the cluster, such as a staging copy's, is refused when the counter starts.
+    /// A counter that has a complete peer needs no backup: start the counter with an empty data
+    /// directory. If you restore it anyway, it fetches the newer posts from its peers. A counter
+    /// refuses to start from a backup that has diverged from the cluster, such as the backup of a
+    /// staging copy.
     Restore(RestoreArgs),
-    /// Print a script that completes commands and flags in a shell.
+    /// Print a tab-completion script for a shell.
     #[command(after_help = "\
-Complete in this bash:
+Enable completion in the current bash session:
   source <(headcount completions bash)")]
     Completions(CompletionsArgs),
     /// Write a man page for each command into a directory.

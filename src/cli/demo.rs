@@ -72,7 +72,7 @@ pub struct DemoArgs {
     /// Address to listen on; port 0 picks a free port.
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:3000", value_parser = address)]
     pub listen: SocketAddress,
-    /// Allow an address that others can reach, although the demo has no API keys.
+    /// Allow a --listen address that other machines can reach, although the demo has no API keys.
     #[arg(long)]
     pub insecure: bool,
 }

@@ -34,11 +34,12 @@ pub struct ListArgs {
     /// List only tenants whose names begin with this text.
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     pub prefix: Option<String>,
-    /// What the counts must include. If a page is not exact, the exit status is 1 unless the level
-    /// is eventual.
+    /// Which acknowledged posts the counts must include: session (this coordinator's; the default),
+    /// strong (every coordinator's) or eventual (no guarantee, no waiting). Except with eventual,
+    /// the exit status is 1 if the result is not exact.
     #[arg(long, value_name = "LEVEL", value_parser = ["session", "strong", "eventual"])]
     pub consistency: Option<String>,
-    /// Token of a post that the counts must include.
+    /// Wait until the counts include a post: pass the token from that post's response.
     #[arg(long, value_name = "TOKEN")]
     pub after: Option<String>,
     /// How long to retry.

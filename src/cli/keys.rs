@@ -22,10 +22,11 @@ const VALID_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
 /// The commands for API keys.
 #[derive(Debug, Subcommand)]
 pub enum KeyCommand {
-    /// Make a key, and print it: it can't be shown again.
+    /// Create a key and print it. Save the key now: it can't be shown again.
     ///
-    /// A running service accepts the key within a second. The first key locks the service: from
-    /// then on every request needs one, except for health checks and the API's description.
+    /// A running service accepts the key within a second. Creating the first key turns
+    /// authentication on: from then on every request needs a key, except for health checks and the
+    /// API documentation.
     #[command(after_help = "\
 A key that may only post, for the tenants of one customer:
   headcount key add importer --scope write --prefix acme-
@@ -33,19 +34,19 @@ A key that may only post, for the tenants of one customer:
 A key for Prometheus:
   headcount key add prometheus --scope metrics > prometheus.key")]
     Add(AddKeyArgs),
-    /// List the keys, without their texts.
+    /// List the keys' names and permissions; the secrets are not shown.
     List(ListKeysArgs),
-    /// Revoke a key. A running service refuses it within a second.
+    /// Revoke a key. A running service rejects the key within a second.
     Revoke(RevokeKeyArgs),
 }
 
 /// The arguments of `headcount key add`.
 #[derive(Debug, Args)]
 pub struct AddKeyArgs {
-    /// Name of the key, for operators.
+    /// Name by which to list and revoke the key, such as importer.
     #[arg(value_name = "NAME")]
     pub name: String,
-    /// What the key may do; can be repeated.
+    /// Permission to grant. Repeatable.
     #[arg(
         long = "scope",
         value_name = "SCOPE",
@@ -53,24 +54,25 @@ pub struct AddKeyArgs {
         value_delimiter = ','
     )]
     pub scopes: Vec<ScopeArg>,
-    /// Tenant that the key may name; can be repeated. By default it may name all.
+    /// Restrict the key to this tenant. Repeatable. Without --tenant or --prefix, the key covers
+    /// all tenants.
     #[arg(long = "tenant", value_name = "TENANT", value_parser = tenant)]
     pub tenants: Vec<TenantName>,
-    /// Beginning of tenants that the key may name; can be repeated.
+    /// Restrict the key to tenants whose names begin with this text. Repeatable.
     #[arg(long = "prefix", value_name = "PREFIX", value_parser = prefix)]
     pub prefixes: Vec<String>,
-    /// When the key expires: after a time such as 90d, when a day such as 2027-06-01 begins in UTC,
-    /// or at 2027-06-01T18:00+02:00. By default it never does.
+    /// When the key expires: a duration such as 90d, a date such as 2027-06-01 (at 00:00 UTC), or a
+    /// time such as 2027-06-01T18:00+02:00. By default the key never expires.
     #[arg(long = "expires", value_name = "TIME",
           value_parser = |text: &str| expiry(text, SystemTime::now()))]
     pub expiry: Option<Expiry>,
     /// The same as [`Expiry::After`], for programs that set it.
     #[arg(skip)]
     pub expires: Option<Duration>,
-    /// Requests in a second; more get 429. By default they are not limited.
+    /// Rate limit in requests per second; excess requests get 429. Unlimited by default.
     #[arg(long, value_name = "N", value_parser = whole::<u64>(1..=1_000_000_000))]
     pub requests_per_s: Option<u64>,
-    /// Posted items in a second; more get 429. By default they are not limited.
+    /// Rate limit in posted items per second; excess posts get 429. Unlimited by default.
     #[arg(long, value_name = "N", value_parser = whole::<u64>(1..=1_000_000_000))]
     pub items_per_s: Option<u64>,
     /// The file.
@@ -92,7 +94,7 @@ pub struct ListKeysArgs {
 /// The arguments of `headcount key revoke`.
 #[derive(Debug, Args)]
 pub struct RevokeKeyArgs {
-    /// Name of the key.
+    /// Name of the key, as shown by `headcount key list`.
     #[arg(value_name = "NAME")]
     pub name: String,
     /// The file.
@@ -103,15 +105,17 @@ pub struct RevokeKeyArgs {
 /// What a key may do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum ScopeArg {
-    /// Post items.
+    /// Post items, events and readings. A correction or a negative amount can lower a bill.
     Write,
-    /// Read counts and items, and list tenants.
+    /// Read counts, usage, cohorts and meters, look up ids, list tenants, and list readings with
+    /// their ids and dimensions.
     Read,
-    /// Read /metrics and /counters.
+    /// Read /metrics and /counters, and run headcount status.
     Metrics,
     /// All other scopes, for all tenants.
     Admin,
-    /// Void ids, erase and reopen tenants, and purge. Upgrade all coordinators first.
+    /// Void ids, erase and reopen tenants, and purge. Releases without this scope can't read a keys
+    /// file that uses it, so upgrade all coordinators first.
     Delete,
 }
 

@@ -16,7 +16,7 @@ use crate::config::Sources;
 /// The arguments of `headcount completions`.
 #[derive(Debug, Args)]
 pub struct CompletionsArgs {
-    /// The shell.
+    /// Shell to print the script for.
     pub shell: Shell,
 }
 

@@ -38,10 +38,10 @@ pub struct AcceptLossArgs {
     /// The secret that nodes share.
     #[command(flatten)]
     pub secret: SecretArgs,
-    /// Epoch of a range that no counter has, as logged.
+    /// Epoch (the id of one run of a coordinator) of the lost batches, as shown in the log.
     #[arg(value_name = "EPOCH", requires = "range")]
     pub epoch: Option<String>,
-    /// First and last lost sequence.
+    /// First and last sequence number of the lost batches, such as 17-20.
     #[arg(value_name = "FROM-TO")]
     pub range: Option<String>,
     /// Do not ask for confirmation.
@@ -75,7 +75,7 @@ pub struct RemakeQueueArgs {
     /// The broker.
     #[command(flatten)]
     pub broker: BrokerArgs,
-    /// Do it even if the queue works; its messages are deleted.
+    /// Recreate the queue even if it works. Its messages are deleted.
     #[arg(long)]
     pub force: bool,
     /// Do not ask for confirmation.
@@ -86,14 +86,14 @@ pub struct RemakeQueueArgs {
 /// The commands for a whole cluster.
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
-    /// Make the nodes believe only what is signed with the cluster's secret.
+    /// Make nodes trust only messages signed with the cluster secret.
     ///
-    /// A new cluster begins sealed. One that releases before signatures have founded is sealed by
-    /// this command, once all of its nodes run this release. Until then, whoever may publish on the
-    /// broker can make nodes send the cluster's secret to any address.
+    /// A new cluster is sealed from the start. Run this command on a cluster created by a release
+    /// that did not sign messages, after upgrading all nodes. Until then, anyone who can publish on
+    /// the broker can make nodes send the cluster secret to any address.
     ///
-    /// Nodes of earlier releases can take no part afterwards: stop them for good. The command is
-    /// refused while one runs.
+    /// Nodes that do not sign cannot join a sealed cluster, so upgrade or retire them first. The
+    /// command is refused while such a node runs.
     Seal(SealArgs),
 }
 
@@ -106,10 +106,10 @@ pub struct SealArgs {
     /// The secret that nodes share.
     #[command(flatten)]
     pub secret: SecretArgs,
-    /// Node that does not sign and will take no part; can be repeated.
+    /// Seal even though this node does not sign, which shuts the node out. Repeatable.
     #[arg(long, value_name = "NAME")]
     pub without: Vec<String>,
-    /// Seal the cluster with this secret although another one has sealed it, which is lost.
+    /// Reseal with this secret, if the secret that sealed the cluster is lost.
     #[arg(long)]
     pub replace: bool,
     /// Do not ask for confirmation.
@@ -129,7 +129,7 @@ pub struct BackupArgs {
     /// Back up only this replica, such as c1-p3.
     #[arg(long, value_name = "NAME", value_parser = counter)]
     pub counter: Option<CounterName>,
-    /// Maximum of what is received in a second, so that posts to the node stay fast.
+    /// Maximum transfer rate per second, so that the backup does not slow down posts.
     #[arg(long, value_name = "SIZE", default_value = "16MiB",
           value_parser = size("B", MIB..=TIB))]
     pub rate: usize,
@@ -169,14 +169,14 @@ pub struct RepartitionArgs {
 /// The arguments of `headcount restore`.
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
-    /// Backup directory, backup in one file (- is standard input), or data directory of a stopped
-    /// serve.
+    /// What to restore: a backup directory, a backup file (- is standard input), or the data
+    /// directory of a stopped single node.
     #[arg(long, value_name = "PATH")]
     pub from: String,
     /// The new data directory.
     #[command(flatten)]
     pub store: StoreArgs,
-    /// The counter that gets the directory, with the partitions that it holds; without it, all.
+    /// Restore only the partitions that this counter holds, instead of all partitions.
     #[arg(long, value_name = "NAME", value_parser = counter)]
     pub name: Option<CounterName>,
     /// The cluster of that counter, where it is not as in the backup.

@@ -13,7 +13,7 @@ use headcount_units::time;
 /// How long a command retries.
 #[derive(Debug, Clone, Copy, Args)]
 pub struct RetryArgs {
-    /// How long to retry a request that gets no answer, 5xx, 429 or 408.
+    /// How long to retry a request that gets no response, 5xx, 429 or 408.
     #[arg(long, value_name = "TIME", default_value = "10s",
           value_parser = time("s", Duration::ZERO..=Duration::from_secs(86_400)))]
     pub retry_for_s: Duration,

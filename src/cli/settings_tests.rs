@@ -92,7 +92,6 @@ fn units_are_optional() {
     );
 }
 
-/// The table of all settings in docs/settings.md.
 fn default_of(arg: &clap::Arg) -> String {
     let default = arg.get_default_values().first();
     let default = default.and_then(|text| text.to_str());
@@ -100,10 +99,11 @@ fn default_of(arg: &clap::Arg) -> String {
     default.map(|text| format!("`{text}`")).unwrap_or_default()
 }
 
+/// The table of all settings in docs/settings.md.
 fn table() -> String {
     let nodes = config::nodes();
     let mut shown = Vec::new();
-    let mut table = "| setting | of | default | meaning |\n|---|---|---|---|\n".to_owned();
+    let mut table = "| setting | used by | default | meaning |\n|---|---|---|---|\n".to_owned();
     for arg in nodes.iter().flat_map(config::settings) {
         let id = arg.get_id();
         if shown.contains(&id) {

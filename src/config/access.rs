@@ -20,12 +20,12 @@ use headcount_net::SocketAddress;
 /// The certificate for HTTPS.
 #[derive(Debug, Clone, Args)]
 pub struct TlsArgs {
-    /// PEM file with the certificate of this node for HTTPS, followed by its chain; read again when
-    /// it changes. Probes on probe-listen stay unencrypted.
+    /// PEM file with this node's HTTPS certificate, followed by its chain. Reloaded when it
+    /// changes. The probe-listen address stays unencrypted.
     #[arg(long, env, value_name = "FILE", default_value = "",
           value_parser = optional(values::path))]
     pub tls_cert_file: Maybe<PathBuf>,
-    /// PEM file with the private key of that certificate.
+    /// PEM file with the private key for tls-cert-file.
     #[arg(long, env, value_name = "FILE", default_value = "",
           value_parser = optional(values::path))]
     pub tls_key_file: Maybe<PathBuf>,
@@ -63,8 +63,8 @@ impl TlsArgs {
 /// Where the API keys of a service are.
 #[derive(Debug, Args)]
 pub struct KeysFileArgs {
-    /// File with API keys, made by headcount key add and read again when it changes; serve looks
-    /// for KEYS in its data directory by default.
+    /// File of API keys, created by headcount key add and reloaded when it changes. For serve, the
+    /// default is KEYS in the data directory.
     #[arg(long, env, value_name = "FILE", default_value = "",
           value_parser = optional(values::path))]
     pub keys_file: Maybe<PathBuf>,

@@ -30,11 +30,12 @@ pub struct ClusterArgs {
     /// The secret that nodes share.
     #[command(flatten)]
     pub secret: SecretArgs,
-    /// Cluster id, the same on all nodes; a node that meets another id under its prefix stops.
+    /// Cluster id, which must be the same on all nodes. A node stops if it finds a different id
+    /// under its prefix.
     #[arg(long, env, value_name = "ID", default_value = "", value_parser = optional(values::word))]
     pub cluster_id: Maybe<String>,
-    /// URL at which other nodes reach this one; the default is the listen address; required if that
-    /// is an address for all interfaces.
+    /// URL at which other nodes reach this node. Defaults to the listen address; required when
+    /// listening on all interfaces, such as 0.0.0.0.
     #[arg(long, env, value_name = "URL", default_value = "",
           value_parser = optional(values::node_url))]
     pub advertise_url: Maybe<String>,
@@ -63,8 +64,8 @@ pub struct BrokerArgs {
     #[arg(long, env, value_name = "URL", hide_env_values = true,
           value_parser = values::urls::<AmqpUrl>)]
     pub amqp_url: Vec<List<AmqpUrl>>,
-    /// File with that URL, to keep the password out of the command line; of the two settings, the
-    /// one from the higher source applies.
+    /// File containing the RabbitMQ URL, which keeps the password off the command line. If amqp-url
+    /// is also set, a flag overrides a variable, and a variable overrides the settings file.
     #[arg(long, env, value_name = "FILE", default_value = "",
           value_parser = values::from_file(values::private_url_file::<AmqpUrl>))]
     pub amqp_url_file: FromFile<List<AmqpUrl>>,
@@ -73,13 +74,13 @@ pub struct BrokerArgs {
     #[arg(long, env, value_name = "FILE", default_value = "",
           value_parser = values::from_file(optional(values::certificates)))]
     pub amqp_ca_file: FromFile<Maybe<String>>,
-    /// Name prefix of all exchanges and queues; clusters that share a virtual host need different
-    /// prefixes, and all nodes of a cluster the same one.
+    /// Name prefix of all RabbitMQ exchanges and queues. Use the same prefix on all nodes of a
+    /// cluster, and different prefixes for clusters that share a virtual host.
     #[arg(long, env, value_name = "PREFIX", default_value = "headcount",
           value_parser = values::word)]
     pub prefix: String,
-    /// Queue type: quorum, or classic on a single-node broker; classic queues confirm before they
-    /// sync, so a power loss of the broker can lose acknowledged items.
+    /// Queue type: quorum, or classic on a single-node broker. Classic queues confirm before they
+    /// sync to disk, so a power failure on the broker can lose acknowledged items.
     #[arg(long, env, value_name = "TYPE", default_value = "quorum",
           value_parser = values::queue_type)]
     pub queue_type: QueueType,
@@ -88,7 +89,8 @@ pub struct BrokerArgs {
 /// The name of a counter.
 #[derive(Debug, Args)]
 pub struct NameArgs {
-    /// Unique counter name; must not change, because it names the queue.
+    /// Unique name of the counter, such as c1. Never change it: the counter's queue is named after
+    /// it.
     #[arg(long, env, value_name = "NAME", default_value = "", value_parser = values::counter)]
     pub name: CounterName,
 }
@@ -96,8 +98,8 @@ pub struct NameArgs {
 /// The secret that nodes share.
 #[derive(Debug, Args)]
 pub struct SecretArgs {
-    /// File with the secret by which nodes and operators' commands authenticate each other, at
-    /// least 16 characters; without it cluster nodes listen on loopback only.
+    /// File with the shared secret (at least 16 characters) that authenticates nodes and operator
+    /// commands. Without a secret, cluster nodes may only listen on loopback.
     #[arg(long, env, value_name = "FILE", default_value = "",
           value_parser = optional(values::secret))]
     pub cluster_secret_file: Maybe<ClusterSecret>,

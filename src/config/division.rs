@@ -28,26 +28,28 @@ const COUNTERS_FILE_BYTES_MAX: u64 = 1 << 20;
 /// How a cluster is divided.
 #[derive(Debug, Clone, Args)]
 pub struct DivisionArgs {
-    /// Names of the counters that must receive every item, separated by commas; others may join.
-    /// With several partitions, the names of all counters, and then their changes, as in
-    /// c1,c2,c3,+c4,-c1; a node without them follows the coordinators that have them.
+    /// Comma-separated counter names. With one partition, list the counters that must receive every
+    /// item; others may join. With several partitions, list all initial counters, then each
+    /// addition or removal, as in c1,c2,c3,+c4,-c1. A node without this list learns it from a
+    /// coordinator.
     #[arg(long, env, value_name = "NAMES", default_value = "",
           value_parser = values::counters_or_none)]
     counters: CounterHistory,
-    /// File with those names, for several partitions. Running nodes follow the changes that
-    /// headcount placement apply appends to it.
+    /// File containing the list of counters, for a cluster with several partitions. Running nodes
+    /// pick up the changes that headcount placement apply appends.
     #[arg(long, env, value_name = "FILE", default_value = "",
           value_parser = values::from_file(counters_file))]
     counters_file: FromFile<CounterHistory>,
     /// Into how many partitions.
     #[command(flatten)]
     count: PartitionsArgs,
-    /// Number of counters that hold each of several partitions, fixed like partitions; if not set,
-    /// 3, or that of the cluster for a node that follows it.
+    /// Number of counters that hold each partition, if there are several partitions. Fixed at the
+    /// first start. Defaults to 3, unless learned from a coordinator.
     #[arg(long, env, value_name = "N", default_value = "", value_parser = optional(replicas))]
     replicas: Maybe<usize>,
-    /// Where partitions lie at first, fixed like partitions: balanced, or neighbours (each on a
-    /// counter and the next ones); if not set, balanced, or as the cluster for a node that follows.
+    /// How partitions are first assigned to counters: balanced, or neighbours (to counters that are
+    /// adjacent by name). Fixed at the first start. Defaults to balanced, unless learned from a
+    /// coordinator.
     #[arg(long, env, value_name = "RULE", default_value = "", value_parser = optional(placement))]
     placement: Maybe<FirstPlacement>,
 }
@@ -55,9 +57,9 @@ pub struct DivisionArgs {
 /// The number of partitions.
 #[derive(Debug, Clone, Copy, Args)]
 pub struct PartitionsArgs {
-    /// Number of partitions, which share the items, fixed with the first start; if not set, 1, or
-    /// that of the cluster for a node that follows it. With 1, each counter of a cluster holds all
-    /// items. With auto, serve keeps those of its data directory, or begins with one for two cores.
+    /// Number of partitions (shards). Fixed at the first start. Defaults to 1, unless learned from
+    /// a coordinator. With 1, every counter holds all items. For serve, auto gives a new data
+    /// directory one partition per two cores (at most 8), and keeps an existing directory's number.
     #[arg(long, env, value_name = "N", default_value = "",
           value_parser = optional(partitions_or_auto))]
     partitions: Maybe<Option<Partitioning>>,

@@ -109,18 +109,19 @@ pub struct CoordinatorArgs {
     /// How the cluster is divided.
     #[command(flatten)]
     pub division: DivisionArgs,
-    /// Queue length of a counter, in batches, above which posts get 503 until the counter has
-    /// caught up.
+    /// Maximum number of batches in a counter's queue. Beyond this limit, posts get 503 until the
+    /// counter has caught up.
     #[arg(long, env, value_name = "N", default_value = "1000000",
           value_parser = whole::<u64>(1..=1 << 40))]
     pub queue_messages_max: u64,
-    /// URL of RabbitMQ's management API, such as http://user:password@host:15672, queried for the
-    /// placement of queues; separate several hosts by commas.
+    /// URL of RabbitMQ's management API, such as http://user:password@host:15672, used to check
+    /// which broker nodes hold each queue; separate several hosts by commas.
     #[arg(long, env, value_name = "URL", hide_env_values = true,
           value_parser = values::urls::<ManagementUrl>)]
     pub management_url: Vec<List<ManagementUrl>>,
-    /// File with that URL, to keep the password out of the command line; of the two settings, the
-    /// one from the higher source applies.
+    /// File containing the management URL, which keeps the password off the command line. If
+    /// management-url is also set, a flag overrides a variable, and a variable overrides the
+    /// settings file.
     #[arg(long, env, value_name = "FILE", default_value = "",
           value_parser = values::private_url_file::<ManagementUrl>)]
     pub management_url_file: List<ManagementUrl>,
@@ -146,13 +147,14 @@ pub struct CounterArgs {
     /// How the cluster is divided.
     #[command(flatten)]
     pub division: DivisionArgs,
-    /// Use this data directory as the cluster's history (from serve, or from before a broker
-    /// replacement), or merge a backup that is refused without it.
+    /// Accept this data directory as the cluster's history, when moving from serve or replacing the
+    /// broker. Also permanently merges a restored backup that would otherwise be refused. Remove
+    /// this setting once the counter is complete.
     #[arg(long, env, value_name = "BOOL", default_value = "false", num_args = 0..=1,
           default_missing_value = "true", action = ArgAction::Set)]
     pub adopt: bool,
-    /// Maximum number of batches delivered to a counter and not yet committed, and their MiB, up
-    /// to 16.
+    /// Maximum number of batches per partition that a counter has received but not yet committed.
+    /// Also limits the memory for waiting batches: 8 allows 8 MiB, and 16 or more allows 16 MiB.
     #[arg(long, env, value_name = "N", default_value = "64",
           value_parser = whole::<u16>(1..=10_000))]
     pub prefetch: u16,
@@ -179,29 +181,31 @@ pub struct CommonArgs {
     #[arg(long, env, value_name = "N", default_value = "4096",
           value_parser = whole::<usize>(1..=1_000_000))]
     pub connections_max: usize,
-    /// Maximum number of open connections from one address; 0 for no limit, as behind a proxy.
+    /// Maximum number of open connections from one client address. 0 means no limit; keep 0 behind
+    /// a proxy.
     #[arg(long, env, value_name = "N", default_value = "0",
           value_parser = whole::<usize>(0..=1_000_000))]
     pub address_connections_max: usize,
-    /// Timeout for idle connections, reading headers and writing responses; 10 s at most for the
-    /// first request of a connection.
+    /// Timeout for idle connections, for reading headers and for writing responses. A new
+    /// connection gets at most 10s to send its first request.
     #[arg(long, env, value_name = "TIME", default_value = "75s",
           value_parser = time("ms", MS..=HOUR))]
     pub idle_timeout_ms: Duration,
-    /// Delay between the signal to stop, when /readyz becomes 503, and closing the listener.
+    /// How long to keep accepting connections after a stop signal. Meanwhile /readyz returns 503,
+    /// so that a load balancer can take the node out.
     #[arg(long, env, value_name = "TIME", default_value = "0s",
           value_parser = time("ms", Duration::ZERO..=HOUR))]
     pub shutdown_delay_ms: Duration,
-    /// Timeout for requests in flight at shutdown.
+    /// How long to wait at shutdown for requests in flight.
     #[arg(long, env, value_name = "TIME", default_value = "5s",
           value_parser = time("ms", MS..=HOUR))]
     pub drain_timeout_ms: Duration,
-    /// File to which a JSON line is appended for each request of a key with the scope admin, for
-    /// each void, erasure, reopening and purge, and for each backup and accepted loss.
+    /// Audit log file. Gets a JSON line for each request made with an admin key, and for each void,
+    /// erasure, reopening, purge, backup and accepted loss.
     #[arg(long, env, value_name = "FILE", default_value = "",
           value_parser = optional(values::path))]
     pub audit_file: Maybe<PathBuf>,
-    /// Log level: off, error, warn, info, debug or trace; more levels for single crates, as in
+    /// Log level: off, error, warn, info, debug or trace. A crate can have its own level, as in
     /// info,headcount_http=debug.
     #[arg(long, env, value_name = "FILTER", default_value = log_filter::DEFAULT,
           value_parser = log_filter::parse)]
@@ -215,7 +219,7 @@ pub struct CommonArgs {
 /// Where the data of a service are.
 #[derive(Debug, Args)]
 pub struct DataDirArgs {
-    /// Data directory.
+    /// Directory where the node stores its data.
     #[arg(long, env, value_name = "DIRECTORY", default_value = "./headcount-data",
           value_parser = values::directory)]
     pub data_dir: PathBuf,
@@ -227,7 +231,8 @@ pub struct StoreArgs {
     /// Where it is.
     #[command(flatten)]
     pub dir: DataDirArgs,
-    /// Memory: at most half for memtables of recent items, the rest for filters and cached counts.
+    /// Memory budget for storage. Up to half buffers recent items; the rest holds filters and
+    /// cached counts.
     #[arg(long, env, value_name = "SIZE", default_value = "128MiB",
           value_parser = size("MiB", MIB..=MEMORY_BYTES_MAX))]
     pub memory_mb: usize,
@@ -236,9 +241,9 @@ pub struct StoreArgs {
 /// How the ids of readings are kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum ReadingIds {
-    /// As they were posted.
+    /// Store each id as it was posted.
     Text,
-    /// As a hash; lists show null.
+    /// Store only a hash; lists of readings show the id as null.
     Hash,
 }
 
@@ -257,11 +262,12 @@ pub struct ApiArgs {
     #[arg(long, env, value_name = "SIZE", default_value = "256MiB",
           value_parser = size("B", 1..=TIB))]
     pub bodies_bytes_max: usize,
-    /// Timeout for receiving a request body; a large one must not pause for a third of it.
+    /// Timeout for receiving a request body. A large body also times out if it stalls for a third
+    /// of this time.
     #[arg(long, env, value_name = "TIME", default_value = "30s",
           value_parser = time("ms", MS..=HOUR))]
     pub body_timeout_ms: Duration,
-    /// Timeout for a post to become durable, after which its client gets 503; at most 30s.
+    /// How long a post may wait to become durable before the client gets 503; at most 30s.
     #[arg(long, env, value_name = "TIME", default_value = "10s",
           value_parser = time("ms", MS..=CoordinatorOptions::ACCEPT_TIMEOUT_MAX))]
     pub accept_timeout_ms: Duration,
@@ -273,27 +279,32 @@ pub struct ApiArgs {
     #[arg(long, env, value_name = "N", default_value = "16384",
           value_parser = whole::<usize>(1..=1_000_000))]
     pub waiting_posts_max: usize,
-    /// Batch size at which the batch is closed.
+    /// Size at which a batch of posts is full, so that further posts go into the next batch.
     #[arg(long, env, value_name = "SIZE", default_value = "1MiB",
           value_parser = size("B", 1..=BODY_BYTES_CEILING))]
     pub batch_bytes_max: usize,
-    /// Take the items of POST /items as events of the present time, so that they have usage.
+    /// Give each item of POST /items the current time, so that the item also appears in usage by
+    /// period.
     #[arg(long, env, value_name = "BOOL", default_value = "false", num_args = 0..=1,
           default_missing_value = "true", action = ArgAction::Set)]
     pub date_items: bool,
-    /// How the ids of new readings are kept: as text, which lists show, or only as a hash.
+    /// How to store the ids of new readings: text, or hash. Lists of readings cannot show hashed
+    /// ids.
     #[arg(long, env, value_name = "HOW", default_value = "text")]
     pub reading_ids: ReadingIds,
-    /// Other origins whose pages may send requests, such as https://app.example; * allows any.
+    /// Origins from which browsers may send cross-origin requests, such as https://app.example; *
+    /// allows any.
     #[arg(long, env, value_name = "ORIGIN,…", default_value = "", value_parser = values::origins)]
     pub cors_origins: List<String>,
-    /// Host names allowed for a service that listens on loopback only; * allows any.
+    /// Additional names to accept in the Host header when the service listens only on loopback,
+    /// such as a proxy's public name; * allows any.
     #[arg(long, env, value_name = "NAME,…", default_value = "", value_parser = values::hosts)]
     pub hosts: List<String>,
     /// Who may use it.
     #[command(flatten)]
     pub keys: KeysFileArgs,
-    /// Serve others than this machine without API keys.
+    /// Accept requests from other machines even though there are no API keys. Anyone who reaches
+    /// the service can then read, post and erase.
     #[arg(long, env, value_name = "BOOL", default_value = "false", num_args = 0..=1,
           default_missing_value = "true", action = ArgAction::Set)]
     pub insecure: bool,

@@ -29,9 +29,9 @@ const RANDOM_BYTES: usize = 20;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Scope {
-    /// Post items.
+    /// Post items, events and readings. A correction or a negative amount can lower a bill.
     Write,
-    /// Read counts and items, and list tenants.
+    /// Read counts and usage, look up ids, list tenants, and list readings with their ids.
     Read,
     /// Read the state of the service and its metrics.
     Metrics,

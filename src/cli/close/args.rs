@@ -18,40 +18,41 @@ const FIXED: &str = "Fixed by the first closing";
 /// The arguments of `headcount close`.
 #[derive(Debug, Args)]
 pub struct CloseArgs {
-    /// Folder of the closings. It is made if it is missing.
+    /// Folder that holds the closings; created if missing.
     #[arg(value_name = "DIRECTORY")]
     pub folder: PathBuf,
-    /// End of the period, which is excluded: a date such as 2025-06-01, or any past instant.
+    /// End of the period (exclusive): a date such as 2025-06-01, or any past timestamp.
     #[arg(long, value_name = "DATE")]
     pub to: String,
-    /// Beginning, which the first closing needs. Later it must be the end of the last closing, so
-    /// it reveals a deleted one.
+    /// Start of the period; required for the first closing. If given later, it must equal the end
+    /// of the previous closing, which detects a deleted closing.
     #[arg(long, value_name = "DATE")]
     pub from: Option<String>,
-    /// Meter to bill from this period on, besides those of the previous closing. NAME bills the
-    /// sum, NAME:max the peak, NAME:latest the last value, and NAME:distinct:user the number of
-    /// different values of the dimension user. Repeatable.
+    /// Meter to bill from this period on, in addition to the previous closing's meters. NAME bills
+    /// the sum, NAME:max the peak, NAME:latest the last value, and NAME:distinct:user the number of
+    /// distinct values of the dimension user. Repeatable.
     #[arg(long = "meter", value_name = "NAME", value_parser = charge)]
     pub meters: Vec<String>,
-    /// Meter that is not billed on purpose, so that its usage causes no warning. Later closings
-    /// remember it. Repeatable.
+    /// Do not warn that this meter has unbilled usage, in this or later closings. Repeatable.
     #[arg(long = "ignore-meter", value_name = "NAME", value_parser = name)]
     pub ignored_meters: Vec<String>,
-    /// After this closing, never adjust the periods that end by DATE. It must be the end of this
-    /// or an earlier closing. This cannot be undone.
+    /// After this closing, stop adjusting the periods that end on or before DATE. DATE must be the
+    /// end of this or an earlier closing. This cannot be undone.
     #[arg(long, value_name = "DATE")]
     pub final_before: Option<String>,
-    /// Dimensions to group sums by from this period on, with commas between them; '' for none. By
-    /// default those of the previous closing.
+    /// Comma-separated dimensions to group sums by, from this period on; '' for none. Defaults to
+    /// the previous closing's dimensions.
     #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = name_or_none)]
     pub by: Option<Vec<String>>,
-    /// List all open periods again, also those whose digests show no change.
+    /// Reread the readings of all periods that are not final, even if their checksums show no
+    /// change.
     #[arg(long)]
     pub recheck: bool,
-    /// Go on if the service has lost readings, corrections or voids, and bill what it has now.
+    /// Continue even if the service has lost readings, corrections or voids, and adjust the bill to
+    /// the data that it has now.
     #[arg(long)]
     pub refund_missing: bool,
-    /// Print the totals, and write nothing into the folder.
+    /// Print the totals without writing to the folder.
     #[arg(long)]
     pub dry_run: bool,
     /// Print the lines of totals.ndjson, with warnings and errors in JSON too.
@@ -66,10 +67,10 @@ pub struct CloseArgs {
     /// How long to retry.
     #[command(flatten)]
     pub retry: RetryArgs,
-    /// Zone of the dates, such as Europe/Berlin. By default UTC.
+    /// Time zone of the dates, such as Europe/Berlin. Defaults to UTC.
     #[arg(long, value_name = "ZONE", help_heading = FIXED, value_parser = zone)]
     pub tz: Option<TimeZone>,
-    /// Close only this tenant. By default all.
+    /// Close only this tenant, instead of all tenants.
     #[arg(long, value_name = "NAME", help_heading = FIXED, conflicts_with = "prefix",
           allow_hyphen_values = true, value_parser = TenantName::new)]
     pub tenant: Option<TenantName>,

@@ -43,13 +43,14 @@ pub struct LoadArgs {
     /// File, zip archive or folder to load; - is standard input.
     #[arg(value_name = "FILE", default_value = "-")]
     pub files: Vec<String>,
-    /// Post nothing: show what is detected, the first items and every problem.
+    /// Show the detected format, the first items and every problem, without posting anything.
     #[arg(long)]
     pub dry_run: bool,
-    /// Continue without invalid rows; they are reported, and the exit status is 1.
+    /// Skip invalid rows instead of stopping. Skipped rows are reported, and make the exit status
+    /// 1.
     #[arg(long)]
     pub skip_invalid: bool,
-    /// How delimited text writes a quote inside quotes; with none, all quotes are text.
+    /// How a quote is escaped inside a quoted field. With none, quotes are ordinary characters.
     #[arg(long, value_name = "HOW", default_value = "doubled", value_parser = quotes())]
     pub quotes: Quotes,
     /// Items per request.
@@ -63,48 +64,51 @@ pub struct LoadArgs {
     #[arg(long, value_name = "TIME", default_value = "5min",
           value_parser = time("s", Duration::ZERO..=Duration::from_secs(86_400)))]
     pub retry_for_s: Duration,
-    /// Print the summary as a JSON object, and each event before it as one per line.
+    /// Print the summary as a JSON object, and warnings and rejected rows as JSON lines on standard
+    /// error.
     #[arg(long)]
     pub json: bool,
-    /// Column of the id: a name, a dotted path in JSON, or a number from 1 with --no-header; or
-    /// several, as in invoice,line. By default id.
+    /// Column that holds the id: a name, a dotted JSON path such as user.id, or with --no-header a
+    /// number starting at 1. List several for a composite id, as in invoice,line. Defaults to id.
     #[arg(long, value_name = "COLUMN", help_heading = COLUMNS)]
     pub id_column: Option<String>,
-    /// Column of the tenant. By default tenant.
+    /// Column that holds the tenant. Defaults to tenant.
     #[arg(long, value_name = "COLUMN", help_heading = COLUMNS)]
     pub tenant_column: Option<String>,
-    /// Count all rows for this tenant.
+    /// Use this tenant for all rows, instead of a tenant column.
     #[arg(long, value_name = "NAME", help_heading = COLUMNS, conflicts_with = "tenant_column",
           value_parser = TenantName::new)]
     pub tenant: Option<TenantName>,
-    /// The first row is data.
+    /// Treat the first row as data, not as column names.
     #[arg(long, help_heading = COLUMNS)]
     pub no_header: bool,
-    /// Leave out rows whose id or tenant is this text, or is null or absent in JSON or Parquet.
-    /// Such a value or dimension is left out alone. Repeatable; '' is an empty field, and
-    /// COLUMN=TEXT applies to one column.
+    /// Text that marks a missing value, such as NULL, or '' for an empty field. A row with a
+    /// missing id or tenant is skipped; a missing amount or dimension is dropped from its row. With
+    /// this flag, null and absent fields in JSON or Parquet are missing too. COLUMN=TEXT applies to
+    /// one column only. Repeatable.
     #[arg(long = "null", value_name = "TEXT", help_heading = COLUMNS)]
     #[arg(allow_negative_numbers = true)]
     pub nulls: Vec<String>,
-    /// Column of the time, which makes the rows events for `headcount usage`. It has dates, times
-    /// like 2025-05-01T12:00:00Z, or Unix times. Date,Time joins two columns.
+    /// Column that holds the time, which makes the rows events for `headcount usage`. Accepts
+    /// dates, times such as 2025-05-01T12:00:00Z, and Unix times. To join a date column and a time
+    /// column, list both, as in Date,Time.
     #[arg(long, value_name = "COLUMN", help_heading = TIMES, group = TIMED)]
     pub time_column: Option<String>,
-    /// Zone of the times that have no offset, such as UTC or Europe/Berlin.
+    /// Time zone for times without an offset, such as UTC or Europe/Berlin.
     #[arg(long, value_name = "ZONE", help_heading = TIMES, requires = TIMED,
           value_parser = zone)]
     pub tz: Option<TimeZone>,
-    /// Form of the times, as for strptime, such as '%d/%m/%Y %H:%M'; or excel for a spreadsheet's
-    /// numbers of days, excel1904, or ticks for .NET's.
+    /// Format of the times: a strptime pattern such as '%d/%m/%Y %H:%M', excel or excel1904 for
+    /// spreadsheet serial dates, or ticks for .NET ticks.
     #[arg(long, value_name = "FORMAT", help_heading = TIMES, requires = TIMED,
           value_parser = TimeFormat::new)]
     pub time_format: Option<TimeFormat>,
     /// Whether the rows are readings in the form of a post.
     #[command(flatten)]
     pub as_posted: AsPosted,
-    /// Column of an amount, which makes the rows readings for `headcount usage --meter`. The meter
-    /// has the column's name unless it is given one. The time is by default in the column time.
-    /// Repeatable.
+    /// Column that holds an amount, which makes the rows readings for `headcount usage --meter`.
+    /// The meter is named after the column, unless you name it as in units=Quantity. With this
+    /// flag, --time-column defaults to time. Repeatable.
     #[arg(long = "value-column", value_name = "[METER=]COLUMN", help_heading = READINGS,
           group = TIMED, value_parser = NamedColumn::new)]
     pub value_columns: Vec<NamedColumn>,
@@ -112,38 +116,39 @@ pub struct LoadArgs {
     #[arg(long = "dimension-column", value_name = "[NAME=]COLUMN", help_heading = READINGS,
           requires = "value_columns", value_parser = NamedColumn::new)]
     pub dimension_columns: Vec<NamedColumn>,
-    /// Character before the decimals, . or , of amounts that are text. With it, they may be like
-    /// 1,137 or 1.137,50, $5.00 and (5.00).
+    /// Decimal separator of amounts written as text: '.' or ','. Setting it also allows formatted
+    /// amounts, such as 1,137 or 1.137,50, $5.00 and (5.00).
     #[arg(long, value_name = "CHAR", help_heading = READINGS, requires = "value_columns",
           value_parser = decimal)]
     pub decimal: Option<char>,
-    /// Revision of all readings. One that is greater than an earlier load's, by default 0, corrects
-    /// that load.
+    /// Revision of all readings; defaults to 0. To correct an earlier load, load the same ids with
+    /// a higher revision.
     #[arg(long, value_name = "N", help_heading = READINGS, requires = "value_columns",
           value_parser = whole::<u64>(0..=REVISION_MAX))]
     pub revision: Option<u64>,
-    /// Column of each reading's revision: a whole number, or the time of its update.
+    /// Column that holds each reading's revision: a whole number, or the time of the last update.
     #[arg(long, value_name = "COLUMN", help_heading = READINGS, requires = "value_columns",
           conflicts_with = "revision")]
     pub revision_column: Option<String>,
-    /// Make each id of the row's cells and its number among the equal rows of its file or folder,
-    /// so that overlapping exports count once. Takes up to 100 bytes a row, for at most 20 million.
+    /// Derive each id from the row's content, for files without ids. Identical rows within one file
+    /// or folder all count, but overlapping exports count once. Uses up to 100 bytes of memory per
+    /// row, for at most 20 million rows.
     #[arg(long, help_heading = READINGS, requires = "value_columns", conflicts_with = "id_column")]
     pub id_from_row: bool,
     /// Format of the files.
     #[arg(long, value_name = "FORMAT", help_heading = DETECTED, value_parser = formats())]
     pub format: Option<String>,
-    /// Character between fields, or the word tab.
+    /// Field separator: a character, or the word tab.
     #[arg(long, value_name = "CHAR", help_heading = DETECTED, value_parser = parse_delimiter)]
     pub delimiter: Option<u8>,
     /// Encoding of files without a byte order mark, such as windows-1252. UTF-8 and UTF-16 are
     /// detected.
     #[arg(long, value_name = "NAME", help_heading = DETECTED, value_parser = parse_encoding)]
     pub encoding: Option<Encoding>,
-    /// Sheet of an xlsx workbook.
+    /// Sheet to read from an xlsx workbook.
     #[arg(long, value_name = "NAME", help_heading = DETECTED)]
     pub sheet: Option<String>,
-    /// Lines above the table.
+    /// Number of lines to skip before the table.
     #[arg(long, value_name = "N", help_heading = DETECTED)]
     pub skip_lines: Option<u64>,
 }
@@ -180,7 +185,7 @@ impl Args for AsPosted {
             .group(TIMED)
             .action(ArgAction::SetTrue);
         let flag = flag.help_heading(READINGS).help(
-            "The rows are JSON as headcount readings writes it, and as /readings takes it. A row \
+            "Load JSON readings, in the format of headcount readings and POST /readings. A row \
              without an id or a time, or with an unknown field, is invalid",
         );
         command.arg(flag.conflicts_with_all(CONFLICTS.split_whitespace()))

@@ -13,26 +13,27 @@ use headcount_model::{CounterChange, CounterName};
 pub enum PlacementCommand {
     /// Show which counter holds which partition.
     ///
-    /// That follows from the settings alone, so the command needs no running cluster.
+    /// The placement is computed from the settings, so the cluster need not be running.
     Show(ShowArgs),
-    /// Show what a counter that joins or leaves would move; changes nothing.
+    /// Preview which partitions would move if a counter were added or removed.
     Plan(PlanArgs),
-    /// Let a counter join or leave, while posts and reads go on.
+    /// Add or remove a counter while posts and reads continue.
     ///
-    /// The command appends the change to the file that --counters-file names. Nodes follow that
-    /// file without a restart: counters copy the partitions that move to them, then coordinators
-    /// switch, then the former replicas delete themselves. If nodes have copies of the file, copy
-    /// it to all of them, in any order.
+    /// Appends the change to --counters-file, which nodes reload without a restart. Counters copy
+    /// the partitions that move to them, then coordinators switch over, then the old replicas
+    /// delete themselves. If nodes have their own copies of the file, update every copy, in any
+    /// order.
     ///
-    /// It is refused while a replica is not complete, and, without --gone, while an earlier change
-    /// is under way. If the file has this change already, the command only continues with it.
+    /// The command is refused while a replica is incomplete. Without --gone, it is also refused
+    /// while an earlier change is in progress. If the file already has this change, the command
+    /// resumes the change.
     Apply(ApplyArgs),
-    /// Take back the last change, also while it is under way.
+    /// Undo the last change, even while it is in progress.
     ///
-    /// The command appends the opposite change, because nodes may have begun with the last one.
-    /// Partitions are copied again, and need not return to where they were.
+    /// Appends the opposite change to --counters-file, because nodes may already have started
+    /// moving data. Partitions are copied again, and may not return to their original counters.
     Revert(ChangeOptions),
-    /// Show how far the last change is; fails until it is finished.
+    /// Show the progress of the last change; fails until the change is finished.
     Status(ProgressArgs),
 }
 
@@ -51,10 +52,10 @@ pub struct ShowArgs {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 pub struct ChangeArgs {
-    /// The counter that joins.
+    /// Counter to add.
     #[arg(long, value_name = "NAME", value_parser = counter)]
     add: Option<CounterName>,
-    /// The counter that leaves.
+    /// Counter to remove.
     #[arg(long, value_name = "NAME", value_parser = counter)]
     remove: Option<CounterName>,
 }
@@ -76,7 +77,7 @@ pub struct ApplyArgs {
     /// The change.
     #[command(flatten)]
     pub change: ChangeArgs,
-    /// Do it whatever the state of the cluster is, without asking a coordinator.
+    /// Apply the change without checking the cluster's state with a coordinator.
     #[arg(long)]
     pub force: bool,
     /// How it is made.
@@ -90,8 +91,8 @@ pub struct ChangeOptions {
     /// The cluster.
     #[command(flatten)]
     pub progress: ProgressArgs,
-    /// The counter that leaves will not run again: wait, and then delete its queues; needs the
-    /// broker.
+    /// The removed counter will never run again: wait for its partitions to move, then delete its
+    /// queues. Needs --amqp-url or --amqp-url-file.
     #[arg(long)]
     pub gone: bool,
     /// The broker.
@@ -117,7 +118,8 @@ pub struct ProgressArgs {
     /// The API key.
     #[command(flatten)]
     pub key: KeyArgs,
-    /// Show the progress until the change is finished. It goes on if the command is interrupted.
+    /// Show progress until the change is finished. Interrupting the command does not stop the
+    /// change.
     #[arg(long)]
     pub wait: bool,
 }

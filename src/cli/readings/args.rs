@@ -17,19 +17,22 @@ const METERS: &str = "Meters";
 /// The arguments of `headcount readings`.
 #[derive(Debug, Args)]
 #[command(
-    mut_arg("consistency", |arg| arg.help("What the list must include. If a page is not exact, \
-        the exit status is 1 unless the level is eventual")),
-    mut_arg("after", |arg| arg.help("Token of a post that the list must include"))
+    mut_arg("consistency", |arg| arg.help("Which acknowledged posts the list must include: \
+        session (this coordinator's; the default), strong (every coordinator's) or eventual (no \
+        guarantee, no waiting). Except with eventual, the exit status is 1 if the result is not \
+        exact")),
+    mut_arg("after", |arg| arg.help("Wait until the list includes a post: pass the token from \
+        that post's response"))
 )]
 pub struct ReadingsArgs {
-    /// Tenant whose readings to print; without one, all tenants.
+    /// Tenant whose readings to print. Omit for all tenants.
     #[arg(value_name = "TENANT", conflicts_with = "prefix", allow_negative_numbers = true,
           value_parser = TenantName::new)]
     pub tenant: Option<TenantName>,
     /// Which tenants to list.
     #[command(flatten)]
     pub list: ListArgs,
-    /// Order of each tenant's readings: asc has the oldest first, desc the newest.
+    /// Order of each tenant's readings: asc (oldest first) or desc (newest first).
     #[arg(long, value_name = "ORDER", default_value = "asc", value_parser = ["asc", "desc"])]
     pub order: String,
     /// Format of the output.
@@ -43,21 +46,22 @@ pub struct ReadingsArgs {
     /// Like --format json, with warnings and errors in JSON too.
     #[arg(long, conflicts_with = "format")]
     pub json: bool,
-    /// Beginning: a date such as 2025-05-01, or any instant. By default there is none.
+    /// Start of the period: a date such as 2025-05-01, or any timestamp. Unbounded by default.
     #[arg(long, value_name = "DATE", help_heading = PERIOD)]
     pub from: Option<String>,
-    /// End, which is excluded. By default there is none; with --from, that of the present
-    /// quarter-hour.
+    /// End of the period (exclusive). With --from, defaults to the end of the current quarter-hour;
+    /// otherwise unbounded.
     #[arg(long, value_name = "DATE", help_heading = PERIOD)]
     pub to: Option<String>,
-    /// Zone of --from and --to, such as Europe/Berlin. Times are printed in UTC.
+    /// Time zone of --from and --to, such as Europe/Berlin. Times are always printed in UTC.
     #[arg(long, value_name = "ZONE", help_heading = PERIOD, value_parser = zone)]
     pub tz: Option<TimeZone>,
-    /// Print only readings with a value in this meter, and only that value. Repeatable.
+    /// Print only this meter's values, and skip readings that have none. Repeatable.
     #[arg(long = "meter", value_name = "NAME", help_heading = METERS, value_parser = name)]
     pub meters: Vec<String>,
-    /// Take only readings with this dimension, or without it if VALUE is empty. Repeat it for OR
-    /// within a name, and AND between names.
+    /// Include only readings whose dimension has this value, as in model:large; model: selects
+    /// readings without a model. Repeatable: filters on one dimension are combined with OR, filters
+    /// on different dimensions with AND.
     #[arg(long = "where", value_name = "NAME:VALUE", help_heading = METERS, value_parser = filter)]
     pub filters: Vec<(String, String)>,
 }
@@ -65,13 +69,13 @@ pub struct ReadingsArgs {
 /// A format of `headcount readings`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum ReadingsFormat {
-    /// A line for each reading, for people.
+    /// A table with one line per reading.
     Table,
     /// A header, and a row for each value, with the dimensions as a JSON object.
     Csv,
     /// One JSON object.
     Json,
-    /// A JSON object per reading and line, which load --readings takes.
+    /// One JSON object per line for each reading; load --readings reads this format.
     #[value(alias = "jsonl")]
     Ndjson,
 }

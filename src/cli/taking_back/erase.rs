@@ -36,11 +36,11 @@ const UNLISTED: &str =
 /// The arguments of `headcount erase`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Remove a customer, also from the disks:
+Erase a customer, and remove the data from disk:
   headcount erase acme
   headcount purge
 
-Start over after a wrong load, on a service that runs alone:
+Start over after a wrong load (single node only):
   headcount erase acme --reopen")]
 pub struct EraseArgs {
     /// The coordinator.
@@ -53,10 +53,12 @@ pub struct EraseArgs {
     #[arg(value_name = "TENANT", required_unless_present = "prefix")]
     #[arg(allow_negative_numbers = true, value_parser = TenantName::new)]
     pub tenants: Vec<TenantName>,
-    /// Erase the tenants that `headcount tenants --prefix` lists; needs the scope read too.
+    /// Erase every tenant that `headcount tenants --prefix TEXT` lists. The API key also needs the
+    /// read scope.
     #[arg(long, value_name = "TEXT", conflicts_with = "tenants", value_parser = prefix)]
     pub prefix: Option<String>,
-    /// Purge, and give the names back without items and voids. A cluster can't.
+    /// Also purge the tenants, and let them accept posts again, with no items and no voids. Works
+    /// on already erased tenants too. Not available in a cluster.
     #[arg(long)]
     pub reopen: bool,
     /// Only show what would be erased.

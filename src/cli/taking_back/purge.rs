@@ -31,8 +31,8 @@ const PURGED_READINGS: &str = "Purged the erased tenants, voided readings and re
 /// The arguments of `headcount purge`.
 #[derive(Debug, Args)]
 pub struct PurgeArgs {
-    /// Also remove voided readings, and corrected versions that count in no meter. This rewrites
-    /// all readings, so a counter may need as much free disk space as one partition takes.
+    /// Also remove voided readings, and old versions that corrections have fully replaced. This
+    /// rewrites all readings, so a counter may need as much free disk space as one partition takes.
     #[arg(long)]
     pub readings: bool,
     /// The coordinator.

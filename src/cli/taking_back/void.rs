@@ -35,12 +35,12 @@ const ALL_METERS: &str = "a void removes all meters of an id, in every period an
     override_usage = "headcount void [OPTIONS] <TENANT> <ID>...\n       \
                       headcount void [OPTIONS] [FILE]...",
     mut_arg("files", |arg| arg.allow_negative_numbers(true)
-        .help("File or folder of items to void; - is standard input. Or a tenant and its ids")),
-    mut_arg("tenant", |arg| arg.help("Tenant of all rows, or of --id")),
+        .help("A tenant and its ids, or files or folders of items to void (- is standard input)")),
+    mut_arg("tenant", |arg| arg.help("Tenant for --id, or for all rows of the files")),
     mut_arg("time_column", |arg| arg
-        .help("Column of the time. It is only checked, as by load: an id leaves every period")),
+        .help("Column that holds the time. Only validated: a void applies to every period")),
     mut_arg("value_columns", |arg| arg.requires("readings")
-        .help("Column of an amount. It is only checked and summed: an id leaves every meter")),
+        .help("Column that holds an amount. Only validated and summed: a void covers all meters")),
     mut_arg("id_from_row", |arg| arg.requires(Resettable::Reset).requires("readings")),
     mut_arg("revision", |arg| arg.help("Ignored: an id is voided whatever its revision")),
     after_help = "\
@@ -59,7 +59,7 @@ In a script, or if a name looks like a file:
   headcount void --tenant=acme --id=report.csv"
 )]
 pub struct VoidArgs {
-    /// Id to void for --tenant, which is never taken for a file; can be repeated.
+    /// Id to void for --tenant; never treated as a file name. Repeatable.
     #[arg(
         long = "id",
         value_name = "ID",
@@ -68,7 +68,8 @@ pub struct VoidArgs {
     )]
     #[arg(allow_negative_numbers = true)]
     pub ids: Vec<String>,
-    /// Void readings, in all meters. They have other ids than items and events.
+    /// Void readings, in all meters, instead of items and events. Readings have their own ids, so a
+    /// void without this flag does not affect them.
     #[arg(long)]
     pub readings: bool,
     /// The files and how to read them. In place of files it may have a tenant and its ids.

@@ -20,16 +20,16 @@ const METERS: &str = "Meters";
 /// The measures that only meters have, with their meanings. The first is the default.
 const AGGREGATES: [(&str, &str); 5] = [
     ("sum", "with --meter, the sum of the amounts"),
-    ("count", "with --meter, their number"),
-    ("max", "with --meter, the greatest"),
-    ("latest", "with --meter, that with the latest time"),
+    ("count", "with --meter, the number of readings"),
+    ("max", "with --meter, the largest amount"),
+    ("latest", "with --meter, the most recent amount"),
     ("digest", "with --meter, a checksum of the readings"),
 ];
 
 /// The arguments of `headcount usage`.
 #[derive(Debug, Args)]
 pub struct UsageArgs {
-    /// Tenant whose usage to print; without one, all tenants.
+    /// Tenant whose usage to print. Omit for all tenants.
     #[arg(value_name = "TENANT", conflicts_with = "prefix", allow_negative_numbers = true,
           value_parser = TenantName::new)]
     pub tenant: Option<TenantName>,
@@ -53,14 +53,15 @@ pub struct UsageArgs {
     #[arg(long, conflicts_with = "format")]
     pub json: bool,
     // Not a flattened `PeriodArgs`: programs use these four fields, with these types.
-    /// Beginning: a date such as 2025-05-01, or an instant on a quarter-hour. By default the first
-    /// day of this month. With --meter, the period may begin and end at any instant.
+    /// Start of the period: a date such as 2025-05-01, or a timestamp on a quarter-hour. Defaults
+    /// to the first day of this month. With --meter, --from and --to may be any timestamp.
     #[arg(long, value_name = "DATE", help_heading = PERIOD)]
     pub from: Option<String>,
-    /// End, which is excluded. By default that of the present quarter-hour.
+    /// End of the period (exclusive). Defaults to the end of the current quarter-hour.
     #[arg(long, value_name = "DATE", help_heading = PERIOD, requires = "from")]
     pub to: Option<String>,
-    /// Length of a bucket, counted from --from. Without it, the period is one bucket.
+    /// Split the period into buckets of this length, starting at --from. By default the whole
+    /// period is one bucket.
     #[arg(long, value_name = "STEP", help_heading = PERIOD,
           value_parser = Step::ALL.map(Step::as_str))]
     pub step: Option<String>,
@@ -68,12 +69,14 @@ pub struct UsageArgs {
     // It precedes `tz`, because clap forgets an argument when it fills its field.
     #[command(flatten)]
     pub tz_given: ZoneGiven,
-    /// Zone of the dates, such as Europe/Berlin. By default the offset of --from, or else UTC.
+    /// Time zone of the dates, such as Europe/Berlin. Defaults to the offset in --from, or else
+    /// UTC.
     #[arg(long, value_name = "ZONE", help_heading = PERIOD, default_value = "UTC",
           hide_default_value = true, value_parser = zone)]
     pub tz: TimeZone,
-    /// Count in each bucket the ids of the N steps that end with it, also before --from. The total
-    /// stays that of the period.
+    /// Count over a rolling window of N steps. With --step day --window 30, each day shows the ids
+    /// of the 30 days up to and including that day, even days before --from. The total still covers
+    /// only the period.
     #[arg(long, value_name = "N", help_heading = PERIOD, allow_negative_numbers = true,
           value_parser = steps)]
     pub window: Option<u32>,
@@ -84,12 +87,13 @@ pub struct UsageArgs {
     #[arg(long, value_name = "NAME", help_heading = METERS, requires = "meter",
           value_parser = name)]
     pub of: Option<String>,
-    /// Dimensions to group by, with commas between them.
+    /// Comma-separated dimensions to group by, such as model,region.
     #[arg(long, value_name = "NAMES", help_heading = METERS, requires = "meter",
           value_delimiter = ',', value_parser = name)]
     pub by: Vec<String>,
-    /// Take only readings with this dimension, or without it if VALUE is empty. Repeat it for OR
-    /// within a name, and AND between names.
+    /// Include only readings whose dimension has this value, as in model:large; model: selects
+    /// readings without a model. Repeatable: filters on one dimension are combined with OR, filters
+    /// on different dimensions with AND.
     #[arg(long = "where", value_name = "NAME:VALUE", help_heading = METERS, requires = "meter",
           value_parser = filter)]
     pub filters: Vec<(String, String)>,
@@ -130,18 +134,20 @@ impl Args for ZoneGiven {
 /// A period and its buckets.
 #[derive(Debug, Args)]
 pub struct PeriodArgs {
-    /// Beginning: a date such as 2025-05-01, or an instant on a quarter-hour. By default the first
-    /// day of this month.
+    /// Start of the period: a date such as 2025-05-01, or a timestamp on a quarter-hour. Defaults
+    /// to the first day of this month.
     #[arg(long, value_name = "DATE", help_heading = PERIOD)]
     pub from: Option<String>,
-    /// End, which is excluded. By default that of the present quarter-hour.
+    /// End of the period (exclusive). Defaults to the end of the current quarter-hour.
     #[arg(long, value_name = "DATE", help_heading = PERIOD, requires = "from")]
     pub to: Option<String>,
-    /// Length of a bucket, counted from --from. Without it, the period is one bucket.
+    /// Split the period into buckets of this length, starting at --from. By default the whole
+    /// period is one bucket.
     #[arg(long, value_name = "STEP", help_heading = PERIOD,
           value_parser = Step::ALL.map(Step::as_str))]
     pub step: Option<String>,
-    /// Zone of the dates, such as Europe/Berlin. By default the offset of --from, or else UTC.
+    /// Time zone of the dates, such as Europe/Berlin. Defaults to the offset in --from, or else
+    /// UTC.
     #[arg(long, value_name = "ZONE", help_heading = PERIOD, value_parser = zone)]
     pub tz: Option<TimeZone>,
 }
@@ -191,7 +197,7 @@ fn measures() -> PossibleValuesParser {
     let value = |measure: &Measure| {
         let mut help = measure.meaning().to_owned();
         if *measure == Measure::Distinct {
-            help += "; with --meter, the different values of the dimension --of";
+            help += "; with --meter, the distinct values of the dimension named by --of";
         }
         PossibleValue::new(measure.as_str()).help(help)
     };
@@ -202,13 +208,13 @@ fn measures() -> PossibleValuesParser {
 /// A format of `headcount usage`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum UsageFormat {
-    /// Counts with bars, for people.
+    /// A table with a bar chart.
     Table,
     /// A header, and a row for each tenant, group and bucket.
     Csv,
     /// One JSON object.
     Json,
-    /// A JSON object per tenant and line.
+    /// One JSON object per line for each tenant.
     #[value(alias = "jsonl")]
     Ndjson,
 }

@@ -39,11 +39,12 @@ pub struct CohortsArgs {
     /// The API key.
     #[command(flatten)]
     pub key: KeyArgs,
-    /// What the counts must include. If they are not exact, the exit status is 1 unless the level
-    /// is eventual.
+    /// Which acknowledged posts the counts must include: session (this coordinator's; the default),
+    /// strong (every coordinator's) or eventual (no guarantee, no waiting). Except with eventual,
+    /// the exit status is 1 if the result is not exact.
     #[arg(long, value_name = "LEVEL", value_parser = ["session", "strong", "eventual"])]
     pub consistency: Option<String>,
-    /// Token of a post that the counts must include.
+    /// Wait until the counts include a post: pass the token from that post's response.
     #[arg(long, value_name = "TOKEN")]
     pub after: Option<String>,
     /// How long to retry.
@@ -63,7 +64,7 @@ pub struct CohortsArgs {
     /// Show counts in the table instead of percentages. The other formats always have counts.
     #[arg(long)]
     pub counts: bool,
-    /// Most later buckets in the table. The other formats have all.
+    /// Maximum number of columns (+1, +2, …) in the table. CSV and JSON always have all buckets.
     #[arg(long, value_name = "N", default_value = "12", allow_negative_numbers = true,
           value_parser = steps)]
     pub columns: u32,
@@ -75,7 +76,7 @@ pub struct CohortsArgs {
 /// A format of `headcount cohorts`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum CohortsFormat {
-    /// A triangle of percentages, for people.
+    /// A table of percentages, with one row per cohort.
     Table,
     /// A header, and a row for each cohort and bucket.
     Csv,
