@@ -25,10 +25,13 @@ impl ErrorFormat {
             None | Some("auto") => !terminal,
             _ => false,
         };
-        match sources.runs_node() {
-            true if is_json => Self::LogLine,
-            false if sources.args().iter().any(|arg| arg == "--json") => Self::Object,
-            _ => Self::Text,
+        let runs_node = sources.runs_node();
+        if runs_node && is_json {
+            Self::LogLine
+        } else if !runs_node && sources.args().iter().any(|arg| arg == "--json") {
+            Self::Object
+        } else {
+            Self::Text
         }
     }
 

@@ -124,10 +124,12 @@ fn summary(
     if salvaged.has_taken_back && (lost > 0 || !salvaged.damaged.is_empty()) {
         text.push_str(BROUGHT_BACK);
     }
-    let kind = match salvaged.is_loss_mixed {
-        true if salvaged.has_taken_back => "items, events, voids or erasures",
-        true => "items or events",
-        false => "items",
+    let kind = if !salvaged.is_loss_mixed {
+        "items"
+    } else if salvaged.has_taken_back {
+        "items, events, voids or erasures"
+    } else {
+        "items or events"
     };
     let others = match (may_lack_readings, salvaged.sightings_lost) {
         (true, _) => "readings",

@@ -37,10 +37,12 @@ pub(super) fn of_tenant(
     let sum = rows
         .iter()
         .fold(0, |sum: u64, row| sum.saturating_add(row.1));
-    let label = match sum > usage.total {
-        _ if window.is_some() => "the period",
-        true => "each once",
-        false => "total",
+    let label = if window.is_some() {
+        "the period"
+    } else if sum > usage.total {
+        "each once"
+    } else {
+        "total"
     };
     rows.push((label.to_owned(), usage.total, false));
     let rolling = window.zip(step).map(|(window, step)| {

@@ -66,10 +66,12 @@ fn report_expiry(certificate: &Certificate, told: Option<Expiry>) -> Option<Expi
     let at_ms = certificate.expires_ms()?;
     metrics::gauge!(telemetry::CERTIFICATE_EXPIRY).set((at_ms / 1_000) as f64);
     let expiry = Expiry::if_near(at_ms, now_ms())?;
-    match expiry.has_passed() {
-        _ if told == Some(expiry) => {}
-        true => tracing::error!(%expiry, "certificate expired"),
-        false => tracing::warn!(%expiry, "certificate expires soon"),
+    if told != Some(expiry) {
+        if expiry.has_passed() {
+            tracing::error!(%expiry, "certificate expired");
+        } else {
+            tracing::warn!(%expiry, "certificate expires soon");
+        }
     }
     Some(expiry)
 }
