@@ -42,7 +42,7 @@ pub enum Scope {
     Delete,
 }
 
-/// How much a key may use in a second; without a number, as much as the service allows anybody.
+/// Rate limits of a key. `None` means that only the service's own limits apply.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct KeyLimits {
@@ -64,20 +64,20 @@ impl KeyLimits {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AccessKey {
-    /// Identifies it for operators.
+    /// The name by which operators list and revoke the key.
     pub name: String,
-    /// What it may do.
+    /// What the key may do.
     pub scopes: Vec<Scope>,
-    /// The tenants that it may name. Without tenants and prefixes, it may name all.
+    /// The tenants that the key covers. Without tenants and prefixes, the key covers all tenants.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tenants: Vec<TenantName>,
-    /// The beginnings of further tenants that it may name.
+    /// Name prefixes of further tenants that the key covers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub prefixes: Vec<String>,
     /// When it expires, in milliseconds since the Unix epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at_ms: Option<u64>,
-    /// How much it may use.
+    /// The key's rate limits.
     #[serde(default, skip_serializing_if = "KeyLimits::are_none")]
     pub limits: KeyLimits,
     /// The BLAKE3 hash of its text.
@@ -106,13 +106,13 @@ impl AccessKey {
         self.scopes.contains(&scope) || self.scopes.contains(&Scope::Admin)
     }
 
-    /// Whether it may name only some tenants.
+    /// Whether the key is restricted to some tenants.
     #[must_use]
     pub fn is_restricted(&self) -> bool {
         !self.tenants.is_empty() || !self.prefixes.is_empty()
     }
 
-    /// Whether it may name a tenant.
+    /// Whether the key covers a tenant.
     #[must_use]
     pub fn allows(&self, tenant: &str) -> bool {
         let is_named = || self.tenants.iter().any(|name| name.as_str() == tenant);
@@ -124,7 +124,7 @@ impl AccessKey {
         !self.is_restricted() || is_named() || has_prefix()
     }
 
-    /// Checks it.
+    /// Validates the name, the scopes and the tenant restrictions.
     pub(crate) fn check(&self) -> Result<(), WrongKey> {
         let is_name = |char: char| char.is_ascii_alphanumeric() || "-_.".contains(char);
         if self.name.is_empty()
@@ -152,7 +152,7 @@ impl AccessKey {
     }
 }
 
-/// Why a key can't exist.
+/// Why a key is invalid or can't be created.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum WrongKey {
     /// The name is not valid.
@@ -160,16 +160,16 @@ pub enum WrongKey {
         "a key can't be called {0:?}: a name has 1 to {NAME_CHARS_MAX} letters, digits, -, _ or ."
     )]
     Name(String),
-    /// It may do nothing.
+    /// The key has no scope.
     #[error("a key needs a scope")]
     NoScope,
     /// It names too many tenants.
     #[error("a key may have at most {TENANTS_MAX} tenants and {PREFIXES_MAX} prefixes")]
     TooManyNames,
-    /// A scope for all tenants.
+    /// A key that is restricted to some tenants has a scope that covers all tenants.
     #[error("keys with the scope admin or metrics can't be limited to tenants")]
     Restricted,
-    /// A prefix that all tenants have.
+    /// An empty prefix, which would match every tenant.
     #[error("a prefix can't be empty")]
     EmptyPrefix,
     /// The system has no random numbers.
@@ -217,15 +217,15 @@ pub fn hide_keys(text: &str) -> String {
 pub struct NewKey {
     /// Its name.
     pub name: String,
-    /// What it may do.
+    /// What the key may do.
     pub scopes: Vec<Scope>,
     /// Its tenants.
     pub tenants: Vec<TenantName>,
-    /// The beginnings of further tenants.
+    /// Name prefixes of further tenants that the key covers.
     pub prefixes: Vec<String>,
     /// When it expires, in milliseconds since the Unix epoch.
     pub expires_at_ms: Option<u64>,
-    /// How much it may use.
+    /// The key's rate limits.
     pub limits: KeyLimits,
 }
 
