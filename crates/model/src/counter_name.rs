@@ -54,7 +54,7 @@ impl CounterName {
 
 /// The change in a name that [`CounterName::in_partition`] has made.
 fn since_in(name: &str) -> Option<usize> {
-    let is_number = |text: &str| !text.is_empty() && text.bytes().all(|it| it.is_ascii_digit());
+    let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let (_, rest) = name.rsplit_once("-p")?;
     let (partition, since) = rest.split_once('-').unwrap_or((rest, "0"));
     (is_number(partition) && is_number(since)).then(|| since.parse().unwrap_or(usize::MAX))
@@ -75,7 +75,9 @@ pub fn is_senior_replica<'n>(
     all: impl IntoIterator<Item = &'n String>,
     replicas: usize,
 ) -> bool {
-    let older = all.into_iter().filter(|it| is_younger_replica(replica, it));
+    let older = all
+        .into_iter()
+        .filter(|other| is_younger_replica(replica, other));
     BTreeSet::from_iter(older).len() < replicas.max(1)
 }
 

@@ -109,7 +109,7 @@ impl Decimal {
         let unsigned = text.strip_prefix('-');
         let number = Written::of(unsigned.unwrap_or(text)).ok_or(DecimalError::Form)?;
         let amount = number.rounded(digits_max);
-        let amount = amount.filter(|it| it.whole < 10_i128.pow(digits_max as u32));
+        let amount = amount.filter(|amount| amount.whole < 10_i128.pow(digits_max as u32));
         let amount = amount.ok_or(DecimalError::TooLarge(digits_max))?;
         Ok(if unsigned.is_some() { -amount } else { amount })
     }
@@ -125,10 +125,11 @@ struct Written<'t> {
 impl<'t> Written<'t> {
     fn of(text: &'t str) -> Option<Self> {
         let digits = |text: &'t [u8]| {
-            let count = text.iter().take_while(|it| it.is_ascii_digit()).count();
+            let count = text.iter().take_while(|byte| byte.is_ascii_digit()).count();
             (count > 0).then(|| text.split_at(count))
         };
-        let (whole, rest) = digits(text.as_bytes()).filter(|it| !matches!(it.0, [b'0', _, ..]))?;
+        let (whole, rest) =
+            digits(text.as_bytes()).filter(|&(whole, _)| !matches!(whole, [b'0', _, ..]))?;
         let (fraction, rest) = rest
             .strip_prefix(b".")
             .map_or(Some((&[][..], rest)), digits)?;
@@ -159,7 +160,12 @@ impl<'t> Written<'t> {
                 fraction: self.fraction.iter().fold(0, add) * 10_u64.pow(zeros as u32),
             });
         }
-        let all = || self.whole.iter().chain(self.fraction).map(|it| it - b'0');
+        let all = || {
+            self.whole
+                .iter()
+                .chain(self.fraction)
+                .map(|digit| digit - b'0')
+        };
         let Some(zeros) = all().position(|digit| digit != 0) else {
             return Some(Decimal::ZERO);
         };
@@ -260,7 +266,7 @@ mod tests {
             ("9e-99999999999999999999999", "0"),
             ("0.00000000000000000001e20", "1"),
         ] {
-            let read = Decimal::value(text).map(|it| it.to_string());
+            let read = Decimal::value(text).map(|amount| amount.to_string());
             assert_eq!(read.as_deref(), Ok(written), "{text}");
         }
     }

@@ -77,7 +77,10 @@ impl GroupKind {
     #[must_use]
     pub fn try_of(name: &str) -> Option<Self> {
         match name.bytes().next() {
-            first @ Some(..b' ') => Self::ALL.iter().copied().find(|it| it.prefix() == first),
+            first @ Some(..b' ') => Self::ALL
+                .iter()
+                .copied()
+                .find(|kind| kind.prefix() == first),
             _ => Some(Self::Ids),
         }
     }
@@ -146,7 +149,8 @@ impl GroupName {
     /// The first rule that `text` breaks.
     pub fn new(text: &str) -> Result<Self, NameError> {
         if let Some((version, id)) = split_reading(text) {
-            let version = Version::read(version).filter(|it| id.is_none() || !it.is_void());
+            let version =
+                Version::read(version).filter(|version| id.is_none() || !version.is_void());
             version.ok_or(NameError::Control)?;
             id.map(check_item_id).transpose()?;
         }
@@ -249,7 +253,8 @@ impl GroupName {
     #[must_use]
     pub fn is_extended(&self) -> bool {
         split_reading(&self.0).is_some_and(|(version, id)| {
-            id.is_some() || VersionParts::of(version).is_some_and(|it| it.exceeds_former_limits())
+            id.is_some()
+                || VersionParts::of(version).is_some_and(|parts| parts.exceeds_former_limits())
         })
     }
 
@@ -333,7 +338,9 @@ pub fn is_sightings(name: &str) -> bool {
 pub(crate) fn tenant_of(name: &str) -> &str {
     match GroupKind::try_of(name) {
         Some(GroupKind::Mark | GroupKind::Voids | GroupKind::ReadingIds) => &name[1..],
-        Some(GroupKind::Readings) => split_at(&name[1..], SEPARATOR as u8).map_or(name, |it| it.0),
+        Some(GroupKind::Readings) => {
+            split_at(&name[1..], SEPARATOR as u8).map_or(name, |(tenant, _)| tenant)
+        }
         Some(GroupKind::Sightings) => split(name).map_or(name, |(tenant, _)| tenant),
         Some(GroupKind::Ids) | None => name,
     }
@@ -464,8 +471,14 @@ mod tests {
         let tenants = [TenantName::least(), TenantName::new("é").expect("valid")];
         let mut names = Vec::new();
         for &kind in GroupKind::ALL {
-            for name in tenants.iter().flat_map(|it| kind.groups_of(it.tenant())) {
-                assert_eq!(GroupName::new(name.as_str()).map(|it| it.kind()), Ok(kind));
+            for name in tenants
+                .iter()
+                .flat_map(|tenant| kind.groups_of(tenant.tenant()))
+            {
+                assert_eq!(
+                    GroupName::new(name.as_str()).map(|group| group.kind()),
+                    Ok(kind)
+                );
                 names.push(name);
             }
         }

@@ -67,7 +67,7 @@ impl TenantItems {
 #[inline]
 #[must_use]
 pub fn only_erases(groups: &[TenantItems]) -> bool {
-    !groups.is_empty() && groups.iter().all(|it| it.kind() == GroupKind::Mark)
+    !groups.is_empty() && groups.iter().all(|group| group.kind() == GroupKind::Mark)
 }
 
 /// The number of items in all groups, with duplicates.
@@ -90,15 +90,17 @@ pub fn has_readings(groups: &[TenantItems]) -> bool {
     let mut others = groups
         .iter()
         .map(TenantItems::kind)
-        .take_while(|it| *it != GroupKind::Ids);
+        .take_while(|kind| *kind != GroupKind::Ids);
     others.any(|kind| kind > GroupKind::Sightings)
 }
 
 /// Whether any of ascending groups [is extended](GroupName::is_extended).
 #[must_use]
 pub fn has_extended(groups: &[TenantItems]) -> bool {
-    let mut others = groups.iter().take_while(|it| it.kind() != GroupKind::Ids);
-    others.any(|it| it.tenant.is_extended())
+    let mut others = groups
+        .iter()
+        .take_while(|group| group.kind() != GroupKind::Ids);
+    others.any(|group| group.tenant.is_extended())
 }
 
 /// Items grouped by tenant. A post is grouped once, where it is parsed.
@@ -160,7 +162,7 @@ impl GroupedItems {
     /// The same without the texts of the ids of readings.
     #[must_use]
     pub fn without_ids(mut self) -> Self {
-        self.0.iter_mut().for_each(|it| it.tenant.forget_id());
+        self.0.iter_mut().for_each(|group| group.tenant.forget_id());
         self.0.into()
     }
 

@@ -58,10 +58,14 @@ impl Grouper {
             return vec![TenantItems { tenant, hashes }].into();
         }
         let hashes_of = |at: &usize| {
-            let end = stretches.get(at + 1).map_or(hashes.len(), |it| it.first);
+            let end = stretches
+                .get(at + 1)
+                .map_or(hashes.len(), |next| next.first);
             &hashes[stretches[*at].first..end]
         };
-        let names = stretches.iter().map(|it| self.tenant(it).as_str());
+        let names = stretches
+            .iter()
+            .map(|stretch| self.tenant(stretch).as_str());
         let mut groups = Vec::new();
         each_ascending(&names.collect::<Vec<_>>(), |of_tenant| {
             let quarter = |at: &usize| stretches[*at].quarter;
@@ -109,7 +113,7 @@ mod tests {
                 let quarter = quarter.and_then(Quarter::new);
                 let name = TenantName::new(tenant).expect("valid");
                 grouper.add(name.tenant(), quarter, id);
-                let group = quarter.map_or(name.clone().into(), |it| name.sightings(it));
+                let group = quarter.map_or(name.clone().into(), |quarter| name.sightings(quarter));
                 map.entry(group).or_default().push(ItemHash::of_id(id));
             }
             let groups = map.into_iter().map(|(tenant, hashes)| TenantItems { tenant, hashes });

@@ -93,7 +93,7 @@ impl Service {
     pub fn learn(&mut self, other: &Self) -> bool {
         let older = other
             .name()
-            .filter(|it| self.name().is_none_or(|own| *it < own));
+            .filter(|theirs| self.name().is_none_or(|own| *theirs < own));
         self.0.splice(..0, older);
         self.0.truncate(SERVICE_IDS_MAX);
         older.is_some()

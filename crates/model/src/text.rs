@@ -41,11 +41,11 @@ pub fn is_unambiguous(address: &str) -> bool {
 #[must_use]
 pub fn csv_field(text: &str) -> Cow<'_, str> {
     if text.contains(char::is_control) {
-        let escaped = text.chars().map(|it| {
-            if it.is_control() {
-                format!("\\u{:04x}", u32::from(it))
+        let escaped = text.chars().map(|character| {
+            if character.is_control() {
+                format!("\\u{:04x}", u32::from(character))
             } else {
-                it.to_string()
+                character.to_string()
             }
         });
         return csv_field(&String::from_iter(escaped)).into_owned().into();
@@ -69,7 +69,8 @@ pub fn is_csv_escaped(cell: &str) -> bool {
 
 fn is_like_formula(text: &str) -> bool {
     // Importers trim spaces. Apostrophes are skipped so that `=a` and `'=a` stay different.
-    let start = text.trim_start_matches(|it: char| it == '\'' || it.is_whitespace());
+    let start =
+        text.trim_start_matches(|character: char| character == '\'' || character.is_whitespace());
     start.starts_with(FORMULA_SIGNS)
 }
 

@@ -38,7 +38,10 @@ impl Measure {
     /// The measure with this name in the API.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.iter().copied().find(|it| it.as_str() == name)
+        Self::ALL
+            .iter()
+            .copied()
+            .find(|measure| measure.as_str() == name)
     }
 
     /// What it counts, for users.

@@ -309,7 +309,7 @@ impl Members {
             None => Err(QueryError::Unreachable("it has not been seen yet".into())),
         };
         let state = self.reported_state(name);
-        let is_planned = self.planned.lock().iter().any(|it| it == name);
+        let is_planned = self.planned.lock().iter().any(|planned| planned == name);
         let joins = is_planned && !members.configured.contains(name);
         CounterInfo {
             name: name.to_owned(),

@@ -36,7 +36,11 @@ impl Members {
     /// The digest of the erased tenants of each counter that answers.
     pub(crate) async fn erased_digests(&self) -> Vec<u64> {
         let (members, nothing) = (self.member_set(), &ReadRequirement::default());
-        let asked = Vec::from_iter(members.iter().map(|it| it.replica.coverage(nothing)));
+        let asked = Vec::from_iter(
+            members
+                .iter()
+                .map(|member| member.replica.coverage(nothing)),
+        );
         let mut digests = Vec::new();
         for (coverage, member) in join_all(asked).await.into_iter().zip(members.iter()) {
             if let Ok(coverage) = coverage {
@@ -62,9 +66,11 @@ impl Members {
     /// Whether any counter has the tenant's mark or fails to answer.
     pub(crate) async fn may_have_mark(&self, tenant: &TenantName) -> bool {
         let members = self.member_set();
-        let asked = members.iter().map(|it| erased_tenants(&*it.replica));
+        let asked = members
+            .iter()
+            .map(|member| erased_tenants(&*member.replica));
         let mut lists = join_all(asked).await.into_iter();
-        !lists.all(|list| list.is_ok_and(|it| !it.contains(tenant.as_str())))
+        !lists.all(|list| list.is_ok_and(|erased| !erased.contains(tenant.as_str())))
     }
 
     /// Sends a request to each known counter, once that counter has applied `barriers`.

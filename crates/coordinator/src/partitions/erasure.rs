@@ -144,7 +144,9 @@ impl PartitionedCoordinator {
         if self.is_alone() && self.erased.reopening.lock().contains(tenant) {
             return Err(EraseError::Reopening);
         }
-        let is_full = |it: Arc<ErasedTenants>| it.len() >= ERASED_TENANTS_MAX && !it.hides(tenant);
+        let is_full = |erased: Arc<ErasedTenants>| {
+            erased.len() >= ERASED_TENANTS_MAX && !erased.hides(tenant)
+        };
         if self.erased().is_some_and(is_full) {
             return Err(EraseError::TooMany);
         }
@@ -196,14 +198,14 @@ impl PartitionedCoordinator {
         if !self.several() {
             return missing;
         }
-        let each = Vec::from_iter(self.parts.iter().map(|it| &it.inner.members));
-        let digests = join_all(each.iter().map(|it| it.erased_digests())).await;
+        let each = Vec::from_iter(self.parts.iter().map(|part| &part.inner.members));
+        let digests = join_all(each.iter().map(|members| members.erased_digests())).await;
         self.learn_erased().await;
         let erased = self.erased.certain();
         for (members, digests) in each.into_iter().zip(digests) {
             if !digests.is_empty() && !digests.contains(&erased.digest()) {
                 let marks = members.marks().await;
-                missing.extend(erased.iter().filter(|it| !marks.hides(it)).cloned());
+                missing.extend(erased.iter().filter(|tenant| !marks.hides(tenant)).cloned());
             }
         }
         missing
@@ -212,9 +214,14 @@ impl PartitionedCoordinator {
     async fn write_marks(&self, tenants: &ErasedTenants) -> Result<(), WriteError> {
         for names in Vec::from_iter(tenants.iter()).chunks(MARKS_AT_ONCE) {
             // The lock prevents a reopening between the check and the write of the mark.
-            let turns = Vec::from_iter(names.iter().filter_map(|it| Turn::take(&self.erased, it)));
+            let turns = Vec::from_iter(
+                names
+                    .iter()
+                    .filter_map(|name| Turn::take(&self.erased, name)),
+            );
             let erased = turns.iter().filter(|turn| self.is_erased(turn.1.as_str()));
-            let marks = Vec::from_iter(erased.map(|it| TenantItems::mark(it.1, self.partitioning)));
+            let marks =
+                Vec::from_iter(erased.map(|lock| TenantItems::mark(lock.1, self.partitioning)));
             self.write(marks.into()).await?;
         }
         Ok(())
@@ -233,7 +240,11 @@ impl PartitionedCoordinator {
             return Err(EraseError::InCluster);
         }
         let _turn = Turn::take(&self.erased, tenant).ok_or(EraseError::Reopening)?;
-        if !self.learn_erased().await.is_some_and(|it| it.hides(tenant)) {
+        if !self
+            .learn_erased()
+            .await
+            .is_some_and(|erased| erased.hides(tenant))
+        {
             return Ok(false);
         }
         // A crash may have left the mark in some partitions only.
@@ -243,9 +254,9 @@ impl PartitionedCoordinator {
         let (mut request, mut problem) = (ErasureRequest::Reopen(tenant.clone()), None);
         loop {
             let counters = self.ask_all(&request).await;
-            let mut all = counters.iter().map(|it| &it.progress);
-            problem = problem.or(all.clone().find_map(|it| it.problem.clone()));
-            if !all.any(|it| it.running) {
+            let mut all = counters.iter().map(|counter| &counter.progress);
+            problem = problem.or(all.clone().find_map(|progress| progress.problem.clone()));
+            if !all.any(|progress| progress.running) {
                 break;
             }
             if !self.is_open() {
@@ -298,7 +309,7 @@ impl PartitionedCoordinator {
             Ok(members.ask_all(request, barriers).await)
         });
         let begun: Result<_, _> = join_all(begun).await.into_iter().collect();
-        refused.and(begun).map(|it| self.by_partition(it))
+        refused.and(begun).map(|replies| self.by_partition(replies))
     }
 
     /// The progress of each counter's last purge.
@@ -308,7 +319,9 @@ impl PartitionedCoordinator {
 
     async fn ask_all(&self, request: &ErasureRequest) -> Vec<CounterPurge> {
         let members = self.parts.iter().map(|part| &part.inner.members);
-        self.by_partition(join_all(members.map(|it| it.ask_all(request, Vec::new()))).await)
+        self.by_partition(
+            join_all(members.map(|members| members.ask_all(request, Vec::new()))).await,
+        )
     }
 
     fn by_partition(&self, replies: Vec<Vec<(String, PurgeProgress)>>) -> Vec<CounterPurge> {

@@ -62,8 +62,9 @@ impl PartitionedCoordinator {
         let is_known = |partition| self.partitioning.all().any(|known| known == partition);
         let known = self.parts.iter().flat_map(Coordinator::counter_names);
         let known: Vec<String> = known.collect();
-        let is_named =
-            |(name, _): &(CounterName, LossId)| known.iter().any(|it| it == name.as_str());
+        let is_named = |(name, _): &(CounterName, LossId)| {
+            known.iter().any(|counter| counter == name.as_str())
+        };
         if !losses.iter().all(|loss| is_known(loss.partition)) || !counters.iter().all(is_named) {
             return Err(AcceptLossError::NotInPlan);
         }
@@ -123,6 +124,6 @@ fn lost_in(partition: Partition, losses: &[Loss]) -> Vec<Loss> {
 fn held_by(part: &Coordinator, counters: &[(CounterName, LossId)]) -> Vec<(CounterName, LossId)> {
     let known = part.counter_names();
     let counters = counters.iter();
-    let held = counters.filter(|(name, _)| known.iter().any(|it| it == name.as_str()));
+    let held = counters.filter(|(name, _)| known.iter().any(|counter| counter == name.as_str()));
     held.cloned().collect()
 }

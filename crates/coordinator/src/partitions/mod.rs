@@ -50,10 +50,18 @@ fn places(part: &Coordinator) -> Arc<Semaphore> {
 /// Merges the partitions' caches of erased tenants into one shared cache.
 fn share_erased(parts: &[Coordinator]) -> Arc<KnownErased> {
     let mut each = parts.iter().map(|part| part.inner.members.erased.lock());
-    let shared = each.next().map(|it| Arc::clone(&it)).unwrap_or_default();
+    let shared = each
+        .next()
+        .map(|first| Arc::clone(&first))
+        .unwrap_or_default();
     for mut own in each {
         let known = std::mem::replace(&mut *own, Arc::clone(&shared)).get();
-        shared.add(known.iter().flat_map(|it| it.iter().cloned()).collect());
+        shared.add(
+            known
+                .iter()
+                .flat_map(|tenants| tenants.iter().cloned())
+                .collect(),
+        );
     }
     shared
 }
@@ -167,7 +175,7 @@ impl PartitionedCoordinator {
 
     /// Sets the gauges of the process that depend on all partitions.
     pub fn report(&self) {
-        let waiting = self.parts.iter().map(|it| it.inner.writer.waiting());
+        let waiting = self.parts.iter().map(|part| part.inner.writer.waiting());
         let add =
             |(posts, bytes), (more_posts, more_bytes)| (posts + more_posts, bytes + more_bytes);
         let (posts, bytes) = waiting.fold((0, 0), add);
@@ -207,7 +215,9 @@ impl PartitionedCoordinator {
         if found.iter().all(Result::is_ok) {
             return Ok(());
         }
-        let others = found.into_iter().map(|it| it.err().unwrap_or_default());
+        let others = found
+            .into_iter()
+            .map(|result| result.err().unwrap_or_default());
         Err(self.named(others.collect()))
     }
 

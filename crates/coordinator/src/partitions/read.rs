@@ -183,8 +183,10 @@ impl Divide for ListQuery {
 fn merged(one: Vec<(TenantName, u64)>, other: Vec<(TenantName, u64)>) -> Vec<(TenantName, u64)> {
     let (mut page, mut other) = (Vec::with_capacity(one.len()), other.into_iter().peekable());
     for (name, count) in one {
-        page.extend(std::iter::from_fn(|| other.next_if(|(it, _)| *it < name)));
-        let more = other.next_if(|(it, _)| *it == name);
+        page.extend(std::iter::from_fn(|| {
+            other.next_if(|(next, _)| *next < name)
+        }));
+        let more = other.next_if(|(next, _)| *next == name);
         page.push((name, count + more.map_or(0, |(_, more)| more)));
     }
     page.extend(other);

@@ -73,7 +73,9 @@ impl Lead<'_> {
     /// Takes the round, so that no further read joins it.
     fn close(&self) -> Option<Round> {
         let rounds = &mut self.rounds.gathering.lock().rounds;
-        let at = rounds.iter().position(|it| it.number == self.number)?;
+        let at = rounds
+            .iter()
+            .position(|round| round.number == self.number)?;
         Some(rounds.swap_remove(at))
     }
 }
@@ -181,7 +183,9 @@ mod tests {
         for _ in 0..2 {
             let joined = (0..2 * FOLLOWERS_MAX).map(|_| rounds.join(&tenants, &options));
             let roles: Vec<_> = joined.collect();
-            let followers = roles.iter().filter(|it| matches!(it, Role::Follower(..)));
+            let followers = roles
+                .iter()
+                .filter(|role| matches!(role, Role::Follower(..)));
             assert_eq!(followers.count(), FOLLOWERS_MAX);
         }
     }

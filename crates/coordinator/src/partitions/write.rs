@@ -29,7 +29,7 @@ impl PartitionedCoordinator {
             if version > former && self.check_format(version).is_err() {
                 // Until all nodes can decode the ids of readings, send only their hashes.
                 items = items.without_ids();
-                let checked = version_to_agree(&items).map(|it| self.check_format(it));
+                let checked = version_to_agree(&items).map(|needed| self.check_format(needed));
                 checked.transpose().inspect_err(count_rejected)?;
             }
         }

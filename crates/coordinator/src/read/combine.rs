@@ -76,10 +76,13 @@ impl<T> Selection<T> {
             Some(winner) if self.is_covered => &self.answers[winner..=winner],
             _ => &self.answers,
         };
-        let most = answers.iter().map(|it| it.coverage.taken_back).max();
+        let most = answers
+            .iter()
+            .map(|answer| answer.coverage.taken_back)
+            .max();
         answers
             .iter()
-            .filter(move |it| Some(it.coverage.taken_back) == most)
+            .filter(move |answer| Some(answer.coverage.taken_back) == most)
     }
 
     /// The answers chosen for any partition, possibly with duplicates.
@@ -175,7 +178,10 @@ impl Combine for MeterQuery {
     /// Picks the answer with the most ids, not the highest sum: a correction may lower a sum.
     fn combine(&self, selection: &Selection<Metered>) -> Metered {
         let answers = selection.chosen().map(|answer| &answer.value);
-        answers.max_by_key(|it| it.ids).cloned().unwrap_or_default()
+        answers
+            .max_by_key(|metered| metered.ids)
+            .cloned()
+            .unwrap_or_default()
     }
 }
 
@@ -409,9 +415,9 @@ mod tests {
 
     #[test]
     fn a_tenant_that_has_only_readings_is_listed() {
-        let answers = [page(&[("a", 0)], false), page(&[("b", 1)], false)].map(|mut it| {
-            it.coverage.partitions = vec![(Partition(0), false)];
-            it
+        let answers = [page(&[("a", 0)], false), page(&[("b", 1)], false)].map(|mut answer| {
+            answer.coverage.partitions = vec![(Partition(0), false)];
+            answer
         });
         let range = TenantRange {
             prefix: String::new(),
@@ -419,7 +425,7 @@ mod tests {
             limit: 10,
         };
         let (page, _) = ListQuery { range }.combine(&select(Partitioning::SINGLE, &answers));
-        assert_eq!(Vec::from_iter(page.iter().map(|it| it.1)), [0, 1]);
+        assert_eq!(Vec::from_iter(page.iter().map(|listed| listed.1)), [0, 1]);
     }
 
     proptest! {

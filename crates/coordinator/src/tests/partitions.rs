@@ -46,7 +46,9 @@ fn begin<'a>(
     tenants: &[&str],
     consistency: Consistency,
 ) -> BoxFuture<'a, (Vec<u64>, bool)> {
-    let tenants = tenants.iter().map(|it| TenantName::new(it).expect("valid"));
+    let tenants = tenants
+        .iter()
+        .map(|name| TenantName::new(name).expect("valid"));
     let query = CountsQuery(tenants.collect());
     let options = ReadOptions {
         consistency,
@@ -83,7 +85,7 @@ async fn a_session_read_does_not_take_the_answer_of_an_eventual_one() {
     let ([_quick, slow], all) = started().await;
     slow.counters[0].set(Mode::Silent);
     let (session, eventual) = (Consistency::Session, Consistency::Eventual);
-    let reads = [session, eventual, session].map(|it| begin(&all, &["t"], it));
+    let reads = [session, eventual, session].map(|consistency| begin(&all, &["t"], consistency));
     slow.counters[0].set(Mode::Answers);
     let expected = [true, false, true].map(|exact| (vec![2], exact));
     assert_eq!(join_all(reads).await, expected);

@@ -59,7 +59,10 @@ async fn without_a_counter_that_covers_the_read_the_fullest_answer_is_not_exact(
     world.reach(&[]);
     world.post(2).await;
     assert_eq!(total(&world).await, Ok((1, false)));
-    world.counters.iter().for_each(|it| it.set(Mode::Gone));
+    world
+        .counters
+        .iter()
+        .for_each(|counter| counter.set(Mode::Gone));
     assert_eq!(total(&world).await, Err(ReadError::NoCounter));
 }
 

@@ -416,7 +416,10 @@ mod limit_tests {
         let tenant = TenantName::new("t").expect("valid");
         let readings = vec![TenantItems {
             tenant: GroupName::of_readings(tenant.tenant(), &version),
-            hashes: (0..200).flat_map(items).flat_map(|it| it.hashes).collect(),
+            hashes: (0..200)
+                .flat_map(items)
+                .flat_map(|group| group.hashes)
+                .collect(),
         }];
         let (payload, mut gathering) = (Payload::Items(readings.into()), Gathering::new(1 << 20));
         let taken = (0..9).filter(|_| gathering.take(&payload)).count();
@@ -439,7 +442,7 @@ mod limit_tests {
     fn erasures_share_a_batch_only_with_each_other() {
         let tenant = TenantName::new("gone").expect("valid");
         let mark = TenantItems::mark(&tenant, headcount_model::Partitioning::SINGLE);
-        let payloads = [vec![mark], items(0)].map(|it| Payload::Items(it.into()));
+        let payloads = [vec![mark], items(0)].map(|groups| Payload::Items(groups.into()));
         for (first, other) in [(0, 1), (1, 0)] {
             let mut gathering = Gathering::new(usize::MAX);
             let taken = [first, first, other].map(|at| gathering.take(&payloads[at]));

@@ -292,11 +292,16 @@ impl Writer {
     #[inline]
     fn receipt(&self, parts: &[(Partition, Durable)]) -> Receipt {
         let (epoch, mut misses) = (self.epoch, Misses::default());
-        let sequences = parts.iter().map(|(of, it)| (*of, it.sequence)).collect();
-        parts.iter().for_each(|(_, it)| misses += it.misses);
+        let sequences = parts
+            .iter()
+            .map(|(of, durable)| (*of, durable.sequence))
+            .collect();
+        parts
+            .iter()
+            .for_each(|(_, durable)| misses += durable.misses);
         Receipt {
             token: Token { epoch, sequences },
-            new: parts.iter().map(|(_, it)| it.new).sum(),
+            new: parts.iter().map(|(_, durable)| durable.new).sum(),
             misses,
         }
     }

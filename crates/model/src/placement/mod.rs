@@ -120,7 +120,7 @@ impl Placement {
     /// Takes a partition from the counter with the most partitions.
     fn take_from(&mut self, partition: usize) {
         let held = self.replicas[partition].iter().cloned();
-        if let Some(counter) = held.max_by_key(|it| (self.load(it), weight(partition, it))) {
+        if let Some(counter) = held.max_by_key(|name| (self.load(name), weight(partition, name))) {
             self.replicas[partition].remove(&counter);
         }
     }
@@ -128,7 +128,8 @@ impl Placement {
     /// Gives a partition to the counter with the fewest partitions.
     fn give_to(&mut self, partition: usize, counters: &BTreeSet<CounterName>) {
         let others = counters.difference(&self.replicas[partition]).cloned();
-        if let Some(counter) = others.min_by_key(|it| (self.load(it), weight(partition, it))) {
+        if let Some(counter) = others.min_by_key(|name| (self.load(name), weight(partition, name)))
+        {
             self.replicas[partition].insert(counter);
         }
     }
@@ -208,7 +209,9 @@ mod tests {
         counters: &BTreeSet<CounterName>,
         replicas: usize,
     ) {
-        let loads = counters.iter().map(|it| (placement.load(it), it));
+        let loads = counters
+            .iter()
+            .map(|counter| (placement.load(counter), counter));
         let (few, to) = loads.clone().min().expect("a counter");
         let (many, from) = loads.max().expect("a counter");
         for (held, held_before) in placement.replicas.iter().zip(&before.replicas) {
@@ -263,7 +266,7 @@ mod tests {
             check_after(&next, &placement, &counters, 4);
             placement = next;
         }
-        let loads = Vec::from_iter(counters.iter().map(|it| placement.load(it)));
+        let loads = Vec::from_iter(counters.iter().map(|counter| placement.load(counter)));
         assert_eq!(loads, [4, 5, 4, 3, 4, 4]);
         check(&placement.changed(&counters, 4), &counters, 4);
     }
@@ -313,7 +316,7 @@ mod tests {
         let held = || {
             partitioning
                 .all()
-                .filter(|of| before.holders(*of).any(|it| *it == lost))
+                .filter(|of| before.holders(*of).any(|holder| *holder == lost))
         };
         let sources: BTreeSet<_> = held().flat_map(|of| before.holders(of)).collect();
         assert_eq!(sources.len(), 10);

@@ -43,7 +43,7 @@ impl Position {
     pub fn contains_history(&self, other: &Self) -> bool {
         other.iter().all(|(partition, epoch, theirs)| {
             let ours = self.get(partition, epoch);
-            ours.map_or(0, |it| it.sequences.last()) >= theirs.sequences.last()
+            ours.map_or(0, |part| part.sequences.last()) >= theirs.sequences.last()
                 || is_history_mark(epoch, &theirs)
         })
     }
@@ -80,7 +80,7 @@ mod tests {
         for word in words.split_whitespace().map(str::as_bytes) {
             let (partition, epoch) = (Partition(0), Epoch(word[0].into()));
             if word[0].is_ascii_uppercase() {
-                for mark in [epoch, RESTORED_EPOCH].map(|it| history_mark(it, Mark::Held)) {
+                for mark in [epoch, RESTORED_EPOCH].map(|epoch| history_mark(epoch, Mark::Held)) {
                     position.record(mark.id(), mark.checksum());
                 }
             }

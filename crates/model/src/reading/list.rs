@@ -177,7 +177,10 @@ impl EntryPage {
         let end = ends.min_by(|one, other| one.compare(other, order));
         let all = pages.into_iter().flat_map(|page| page.entries);
         let mut all = Vec::from_iter(all.map(|entry| (entry.key(), entry)));
-        all.retain(|(key, _)| end.as_ref().is_none_or(|it| key.compare(it, order).is_le()));
+        all.retain(|(key, _)| {
+            end.as_ref()
+                .is_none_or(|end| key.compare(end, order).is_le())
+        });
         all.sort_by(|(one, _), (other, _)| one.compare(other, order));
         Self {
             entries: all.into_iter().map(|(_, entry)| entry).collect(),

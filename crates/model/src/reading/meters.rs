@@ -162,7 +162,7 @@ impl PageEnd {
     /// As text for a URL: tenant and dimensions with zero bytes between them, in base64url.
     #[must_use]
     pub fn cursor(&self) -> String {
-        let texts = self.group.iter().flatten().flat_map(|it| ["\0", it]);
+        let texts = self.group.iter().flatten().flat_map(|text| ["\0", text]);
         BASE64URL_NOPAD
             .encode(String::from_iter([self.tenant.as_str()].into_iter().chain(texts)).as_bytes())
     }
@@ -174,7 +174,7 @@ impl PageEnd {
         let mut parts = text.split('\0');
         Some(Self {
             tenant: TenantName::new(parts.next()?).ok()?,
-            group: Some(Vec::from_iter(parts.map(str::to_owned))).filter(|it| !it.is_empty()),
+            group: Some(Vec::from_iter(parts.map(str::to_owned))).filter(|group| !group.is_empty()),
         })
     }
 }
@@ -231,7 +231,7 @@ impl PageOf {
         if self.instants_ms.len() == quarters.len() && self.instants_ms.is_sorted() {
             self.instants_ms.clone()
         } else {
-            quarters.iter().map(|it| it.start_ms()).collect()
+            quarters.iter().map(|quarter| quarter.start_ms()).collect()
         }
     }
 
@@ -239,7 +239,7 @@ impl PageOf {
     #[must_use]
     pub fn start_in<'a>(&'a self, span: &'a TenantSpan) -> &'a str {
         span.start()
-            .max(self.after.as_ref().map_or("", |it| it.tenant.as_str()))
+            .max(self.after.as_ref().map_or("", |end| end.tenant.as_str()))
     }
 
     /// The most tenants and the most groups of the page: at least one, and within

@@ -73,11 +73,12 @@ pub enum ReadingError {
 /// # Errors
 /// [`ReadingError::Name`].
 pub fn check_meter_name(name: &str) -> Result<(), ReadingError> {
-    let is_reserved = |it: char| it.is_control() || matches!(it, ',' | ':' | '/' | '=');
+    let is_reserved =
+        |character: char| character.is_control() || matches!(character, ',' | ':' | '/' | '=');
     let fits = (1..=METER_NAME_BYTES_MAX).contains(&name.len()) && !matches!(name, "." | "..");
     let is_plain = name
         .bytes()
-        .all(|it| it.is_ascii_alphanumeric() || it == b'_');
+        .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
     (fits && (is_plain || !name.contains(is_reserved)))
         .then_some(())
         .ok_or(ReadingError::Name)
@@ -125,7 +126,8 @@ impl<'v> Labels<'v> {
     #[must_use]
     pub fn dimension(self, name: &str) -> &'v str {
         let mut all = names_in(self.names).zip(texts_in(self.texts));
-        all.find(|it| it.0 == name).map_or("", |(_, text)| text)
+        all.find(|&(candidate, _)| candidate == name)
+            .map_or("", |(_, text)| text)
     }
 }
 
@@ -173,7 +175,9 @@ impl Version {
             return Err(ReadingError::Values);
         } else if dimensions.clone().count() > DIMENSIONS_MAX {
             return Err(ReadingError::Dimensions);
-        } else if revision > REVISION_MAX || !is_in_time || !values.iter().all(|it| it.1.is_value())
+        } else if revision > REVISION_MAX
+            || !is_in_time
+            || !values.iter().all(|(_, value)| value.is_value())
         {
             return Err(ReadingError::Range);
         }
@@ -247,7 +251,7 @@ impl Version {
             return Some(self.clone());
         }
         let (parts, mut text) = (self.parts(), String::with_capacity(self.0.len()));
-        push_names(&mut text, self.meters().filter(|it| is_kept(it)));
+        push_names(&mut text, self.meters().filter(|meter| is_kept(meter)));
         text.extend([parts.names, "/", parts.texts]);
         let kept = parts.values().filter(|(meter, _)| is_kept(meter));
         let values = kept.map(|(_, value)| value);
@@ -273,7 +277,7 @@ impl Version {
             &mut values,
             &mut dimensions,
         );
-        again.ok().filter(|it| it.as_str() == text)
+        again.ok().filter(|version| version.as_str() == text)
     }
 
     /// The same for a text that is known to be one, by a checksum. Other text causes no panic.
@@ -400,7 +404,7 @@ impl<'v> VersionParts<'v> {
 
     /// Its meters with their values, ascending.
     pub fn values(self) -> impl Iterator<Item = (&'v str, Decimal)> {
-        let values = names_in(self.values).map(|it| Decimal::value(it).unwrap_or_default());
+        let values = names_in(self.values).map(|text| Decimal::value(text).unwrap_or_default());
         names_in(self.meters).zip(values)
     }
 
@@ -413,13 +417,15 @@ impl<'v> VersionParts<'v> {
     #[must_use]
     pub fn exceeds_former_limits(self) -> bool {
         texts_in(self.texts).any(|text| text.len() > FORMER_DIMENSION_BYTES_MAX)
-            || !self.values().all(|it| it.1.has_digits(FORMER_VALUE_DIGITS))
+            || !self
+                .values()
+                .all(|(_, value)| value.has_digits(FORMER_VALUE_DIGITS))
     }
 
     /// Its value in a meter.
     #[must_use]
     pub fn value(self, meter: &str) -> Option<Decimal> {
-        let at = names_in(self.meters).position(|it| it == meter)?;
+        let at = names_in(self.meters).position(|name| name == meter)?;
         Decimal::value(names_in(self.values).nth(at)?).ok()
     }
 
@@ -437,8 +443,8 @@ impl<'v> VersionParts<'v> {
     /// Whether `other` shares its revision and a meter, but has other values or dimensions.
     #[must_use]
     pub fn contradicts(self, other: Self) -> bool {
-        let content = |it: Self| (it.meters, it.values, it.names, it.texts);
-        let is_shared = |meter| names_in(other.meters).any(|it| it == meter);
+        let content = |parts: Self| (parts.meters, parts.values, parts.names, parts.texts);
+        let is_shared = |meter| names_in(other.meters).any(|name| name == meter);
         self.revision == other.revision
             && content(self) != content(other)
             && names_in(self.meters).any(is_shared)
@@ -448,7 +454,7 @@ impl<'v> VersionParts<'v> {
 impl Ord for Version {
     fn cmp(&self, other: &Self) -> Ordering {
         let (one, two) = (self.parts(), other.parts());
-        let rank = |it: VersionParts<'_>| (Reverse(it.revision), it.time_ms);
+        let rank = |parts: VersionParts<'_>| (Reverse(parts.revision), parts.time_ms);
         (other.is_void().cmp(&self.is_void()))
             .then_with(|| rank(one).cmp(&rank(two)))
             .then_with(|| one.values().cmp(two.values()))
@@ -479,7 +485,11 @@ pub(crate) mod tests {
         values: &[(&str, i64)],
         dimensions: &[(&str, &str)],
     ) -> Version {
-        let mut values = Vec::from_iter(values.iter().map(|(name, it)| (name, Decimal::from(*it))));
+        let mut values = Vec::from_iter(
+            values
+                .iter()
+                .map(|(name, amount)| (name, Decimal::from(*amount))),
+        );
         Version::new(rank, &mut values, &mut dimensions.to_vec()).expect("valid")
     }
 
@@ -530,15 +540,17 @@ pub(crate) mod tests {
             texts in prop::collection::btree_map("[aé]{1,2}", "[,/é\n\u{1}]{1,47}", 0..4),
             (at, byte) in (0..60_usize, "[0,/a\u{1}]?"),
         ) {
-            let values = Vec::from_iter(values.iter().map(|(name, it)| (name.as_str(), *it)));
-            let texts = Vec::from_iter(texts.iter().map(|(name, it)| (name.as_str(), it.as_str())));
+            let values =
+                Vec::from_iter(values.iter().map(|(name, value)| (name.as_str(), *value)));
+            let texts =
+                Vec::from_iter(texts.iter().map(|(name, text)| (name.as_str(), text.as_str())));
             let made = version((3, 7), &values, &texts);
             prop_assert_eq!(Vec::from_iter(made.parts().dimensions()), texts);
             prop_assert_eq!(made.parts().value(values[0].0), Some(values[0].1.into()));
             prop_assert_eq!(Version::read(made.as_str()), Some(made.clone()));
             let (before, after) = made.as_str().split_at(made.as_str().floor_char_boundary(at));
             let other = Version::read(&format!("{before}{byte}{after}"));
-            prop_assert!(byte.is_empty() || other.is_none_or(|it| it.cmp(&made).is_ne()));
+            prop_assert!(byte.is_empty() || other.is_none_or(|other| other.cmp(&made).is_ne()));
         }
     }
 }

@@ -196,14 +196,14 @@ impl MeterPage {
     /// Leaves out the tenants whose total is below `least`, also from later pages. One that an
     /// earlier page has begun stays.
     pub fn keep_reached(&mut self, least: Decimal, asked: &PageOf) {
-        let begun = asked.after.as_ref().map(|it| &it.tenant);
+        let begun = asked.after.as_ref().map(|end| &end.tenant);
         self.tenants.retain(|tenant, cells| {
             begun == Some(tenant) || asked.aggregate.value(&cells.buckets) >= Some(least)
         });
         if let Some(end) = self
             .end
             .as_mut()
-            .filter(|it| !self.tenants.contains_key(&it.tenant))
+            .filter(|end| !self.tenants.contains_key(&end.tenant))
         {
             end.group = None;
         }

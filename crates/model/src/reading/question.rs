@@ -119,7 +119,11 @@ impl Metered {
     #[must_use]
     pub fn sum(mut answers: Vec<Self>, question: &MeterQuestion) -> Self {
         // Merging two lists at a time would sort the first ones again and again.
-        let lists = Vec::from_iter(answers.iter_mut().map(|it| std::mem::take(&mut it.list)));
+        let lists = Vec::from_iter(
+            answers
+                .iter_mut()
+                .map(|answer| std::mem::take(&mut answer.list)),
+        );
         let add = |mut sum: Self, other| {
             sum.add(other, question);
             sum

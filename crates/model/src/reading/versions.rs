@@ -80,7 +80,9 @@ impl Versions {
     pub fn unordered(&self) -> impl Iterator<Item = &Version> {
         let (one, many) = self.one_or_many();
         let firsts = many.into_iter().flatten().filter(|(meter, version)| {
-            let mut counting = version.meters().filter(|it| self.counts_in(it, version));
+            let mut counting = version
+                .meters()
+                .filter(|meter| self.counts_in(meter, version));
             counting.next() == Some(meter)
         });
         one.into_iter().chain(firsts.map(|(_, version)| version))
@@ -99,7 +101,7 @@ impl Versions {
     pub fn has(&self, version: &Version) -> bool {
         match &self.0 {
             Known::One(only) => only == version,
-            _ => version.meters().any(|it| self.counts_in(it, version)),
+            _ => version.meters().any(|meter| self.counts_in(meter, version)),
         }
     }
 
@@ -131,21 +133,25 @@ impl Versions {
     pub fn counting(&self) -> impl Iterator<Item = (&str, &Version)> {
         let (one, many) = self.one_or_many();
         let one = one.into_iter();
-        let one = one.flat_map(|it| it.meters().map(move |meter| (meter, it)));
-        one.chain(many.into_iter().flatten().map(|(meter, it)| (&**meter, it)))
+        let one = one.flat_map(|version| version.meters().map(move |meter| (meter, version)));
+        one.chain(
+            many.into_iter()
+                .flatten()
+                .map(|(meter, version)| (&**meter, version)),
+        )
     }
 
     fn in_meter(&self, meter: &str) -> Option<&Version> {
         match &self.0 {
             Known::Nothing => None,
-            Known::One(only) => only.meters().any(|its| its == meter).then_some(only),
+            Known::One(only) => only.meters().any(|name| name == meter).then_some(only),
             Known::Many(by_meter) => by_meter.get(meter),
         }
     }
 
     fn yields_in(&self, meter: &str, version: &Version) -> bool {
         self.in_meter(meter)
-            .is_none_or(|it| it != version && version < it)
+            .is_none_or(|current| current != version && version < current)
     }
 
     /// Whether `version` would change it.
@@ -160,7 +166,7 @@ impl Versions {
     pub fn is_contradicted_by(&self, version: &Version) -> bool {
         let rivals = || version.meters().filter_map(|meter| self.in_meter(meter));
         !self.is_empty()
-            && rivals().any(|it| it != version && it.parts().contradicts(version.parts()))
+            && rivals().any(|rival| rival != version && rival.parts().contradicts(version.parts()))
     }
 
     /// What a reading meets that arrives now. Another time is no miss: it is that of a retry.
@@ -193,11 +199,12 @@ impl Versions {
         if !self.yields_to(version) {
             return;
         }
-        let displaces = |(meter, it): (&str, &Version)| {
-            version.meters().any(|its| its == meter) && version < it
+        let displaces = |(meter, current): (&str, &Version)| {
+            version.meters().any(|name| name == meter) && version < current
         };
         if version.is_void() || self.counting().all(displaces) {
-            self.counting().for_each(|(meter, it)| count(meter, it, -1));
+            self.counting()
+                .for_each(|(meter, displaced)| count(meter, displaced, -1));
             version.meters().for_each(|meter| count(meter, version, 1));
             self.0 = Known::One(version.clone());
             return;
@@ -205,13 +212,13 @@ impl Versions {
         let mut by_meter = match std::mem::take(&mut self.0) {
             Known::Many(by_meter) => by_meter,
             few => (Self(few).counting())
-                .map(|(meter, it)| (meter.into(), it.clone()))
+                .map(|(meter, current)| (meter.into(), current.clone()))
                 .collect(),
         };
         for meter in version.meters() {
-            if by_meter.get(meter).is_none_or(|it| version < it) {
+            if by_meter.get(meter).is_none_or(|current| version < current) {
                 let rival = by_meter.insert(meter.into(), version.clone());
-                rival.inspect(|it| count(meter, it, -1));
+                rival.inspect(|displaced| count(meter, displaced, -1));
                 count(meter, version, 1);
             }
         }
@@ -287,15 +294,18 @@ mod tests {
             let (mut versions, mut counted) = (Versions::default(), BTreeMap::new());
             for version in &all {
                 let (before, yields) = (versions.clone(), versions.yields_to(version));
-                versions.add(version, |meter, it, sign| {
-                    *counted.entry((meter.to_owned(), it.clone())).or_insert(0) += sign;
+                versions.add(version, |meter, changed, sign| {
+                    *counted.entry((meter.to_owned(), changed.clone())).or_insert(0) += sign;
                 });
                 prop_assert_eq!(yields, versions != before);
             }
             counted.retain(|_, sum| *sum != 0);
-            let least = |meter| all.iter().filter(|it| it.meters().any(|its| its == meter)).min();
+            let least = |meter| {
+                all.iter().filter(|version| version.meters().any(|name| name == meter)).min()
+            };
             let meters = ["a", "b", "c"].into_iter().filter(|_| !all.contains(&Version::void()));
-            let expected = meters.filter_map(|it| Some(((it.to_owned(), least(it)?.clone()), 1)));
+            let expected =
+                meters.filter_map(|meter| Some(((meter.to_owned(), least(meter)?.clone()), 1)));
             prop_assert_eq!(counted, BTreeMap::from_iter(expected));
             prop_assert_eq!(&versions, &Versions::from(Vec::from(versions.clone())));
             prop_assert_eq!(versions, Versions::from(Vec::from_iter(all.into_iter().rev())));
