@@ -1,7 +1,7 @@
 //! Loss acceptance: an operator's record that a loss is permanent.
 //!
-//! Invariant: the record names a counter together with the loss that it accepts for that counter.
-//! If the counter has another loss before it applies the record, the record has no effect on it.
+//! Invariant: a record names each counter together with the specific loss being accepted. If the
+//! counter suffers another loss before applying the record, the record does not make it complete.
 
 use std::fmt;
 
@@ -20,8 +20,8 @@ pub const COMPLETED_PER_RECORD_MAX: usize = 1_024;
 pub struct LossId(pub u64);
 
 impl LossId {
-    /// The id of the last of `losses` that were reported to the counter in its incarnation `life`.
-    /// With 0 `losses`, the id for an incarnation that started incomplete.
+    /// The id of a counter's latest loss, after `losses` losses in its incarnation `life`. With 0
+    /// `losses`, the id for an incarnation that started incomplete.
     #[must_use]
     pub fn new(life: u64, losses: u64) -> Self {
         /// Odd, so that no two losses of an incarnation have the same id. Large, so that losses of
@@ -62,7 +62,7 @@ pub enum Completes {
     /// All incomplete counters, in a record of an earlier release that has no [`LossId`]. The
     /// record does not state which loss of a counter it accepts, so it makes no counter complete.
     Unnamed,
-    /// The named counters, if the named loss is still the last one of the counter.
+    /// Each named counter, provided that the named loss is still its latest.
     Named(NamedLosses),
 }
 
@@ -90,15 +90,15 @@ impl NamedLosses {
 /// The effect of an [`Acceptance`] on one counter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AcceptanceEffect {
-    /// None: the record completes no counter.
+    /// No effect: the record completes no counter.
     Nothing,
     /// The counter becomes complete with what it holds.
     Complete,
-    /// None: the record names other counters.
+    /// No effect: the record names other counters.
     NotNamed,
-    /// None: the record accepts this loss, which is no longer the counter's last one.
+    /// No effect: the record accepts this loss, but the counter has had a later loss.
     Outdated(LossId),
-    /// None: the record, from an earlier release, names no counter.
+    /// No effect: the record, from an earlier release, names no counter.
     Unnamed,
 }
 

@@ -17,8 +17,8 @@ use super::{
 pub struct Epoch(pub u128);
 
 impl Epoch {
-    /// The epoch of the same incarnation in a partition. The positions of two partitions never have
-    /// an epoch in common, so no answer of one can pass for an answer of the other.
+    /// Derives the incarnation's epoch for a partition. Partitions never share an epoch, so one
+    /// partition's answer cannot be mistaken for another's.
     #[must_use]
     pub fn in_partition(self, partition: Partition) -> Self {
         Self(self.0 ^ u128::from(partition.0))
@@ -143,7 +143,7 @@ impl Batch {
         self.accepted_at_ms
     }
 
-    /// The items, by tenant in ascending order.
+    /// The groups of items, sorted by group name.
     #[must_use]
     pub fn tenants(&self) -> &[TenantItems] {
         &self.items
@@ -169,8 +169,8 @@ impl Batch {
         item_count(&self.items)
     }
 
-    /// An empty set of marks for the items, if the items belong to several posts. Then it needs to
-    /// be known item by item which ones were new.
+    /// An empty bit set for marking new items; `None` unless the batch holds several posts. Only
+    /// then must each new item be attributed to its post.
     #[must_use]
     pub fn unmarked(&self) -> Option<Marks> {
         self.is_shared.then(|| Marks::none_of(self.item_count()))
@@ -219,8 +219,7 @@ fn sum_acceptance(acceptance: &Acceptance, crc: &mut Summing) {
     }
 }
 
-/// Computes a CRC-32 of many small pieces. It collects them first, because the checksum is several
-/// times faster for long input.
+/// A buffered CRC-32 of many small pieces. The checksum is several times faster on long input.
 struct Summing {
     crc: crc32fast::Hasher,
     gathered: Vec<u8>,
@@ -231,7 +230,7 @@ impl Summing {
     const BYTES_MAX: usize = 4096;
 
     fn new(items: usize) -> Self {
-        /// The approximate number of bytes of an item that is the only one of its tenant.
+        /// The approximate size of an item that is alone in its group, in bytes.
         const ITEM_BYTES: usize = 40;
         let bytes = (items * ITEM_BYTES).min(Self::BYTES_MAX);
         Self {
@@ -372,8 +371,8 @@ mod tests {
         }
     }
 
-    /// Counters compare it with the checksum in their position, which an earlier release may have
-    /// written.
+    /// Counters compare a batch's checksum with the checksum in their position, which an earlier
+    /// release may have written.
     #[test]
     fn the_checksum_of_a_large_batch_is_that_of_its_bytes_in_order() {
         let ids: Vec<String> = (0..1000).map(|id| id.to_string()).collect();

@@ -1,4 +1,4 @@
-//! The name of a counter. The names of its queue and of its markers contain it.
+//! A counter's name, which is part of the names of its queue and markers.
 //!
 //! Invariant: every name that exists is valid in queue names, in marker names and in file names.
 
@@ -28,8 +28,9 @@ impl CounterName {
         allowed.then(|| Self(text.into()))
     }
 
-    /// The name of a counter's replica of a partition that it holds since a change: `c1-p3`, or
-    /// `c1-p3-2` if it was not the founding. `None` if it would be too long.
+    /// The name of this counter's replica of `partition`: `c1-p3` if the counter has held it since
+    /// the cluster was founded, or `c1-p3-2` if `since` is membership change 2. Returns `None` if
+    /// the name would be too long.
     #[must_use]
     pub fn in_partition(&self, partition: Partition, since: usize) -> Option<Self> {
         Self::new(&match since {
@@ -38,8 +39,8 @@ impl CounterName {
         })
     }
 
-    /// Whether a replica of one of several partitions has such a name. Other counters may have one
-    /// as well.
+    /// Whether the name has the form that [`Self::in_partition`] produces. An ordinary counter may
+    /// have such a name too.
     #[must_use]
     pub fn may_be_of_partition(&self) -> bool {
         since_in(&self.0).is_some()
@@ -52,7 +53,7 @@ impl CounterName {
     }
 }
 
-/// The change in a name that [`CounterName::in_partition`] has made.
+/// Extracts `since` from a name made by [`CounterName::in_partition`].
 fn since_in(name: &str) -> Option<usize> {
     let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let (_, rest) = name.rsplit_once("-p")?;
@@ -60,15 +61,15 @@ fn since_in(name: &str) -> Option<usize> {
     (is_number(partition) && is_number(since)).then(|| since.parse().unwrap_or(usize::MAX))
 }
 
-/// Whether `replica` came with a later change of the counters than `other`. A coordinator that
-/// missed the change publishes to the older one alone.
+/// Whether `replica` was created by a later membership change than `other`. A coordinator that
+/// missed the change publishes only to the older replica.
 #[must_use]
 pub fn is_younger_replica(replica: &str, other: &str) -> bool {
     since_in(replica).unwrap_or(0) > since_in(other).unwrap_or(0)
 }
 
-/// Whether `replica` held its partition before the moves that have not ended: whether it is among
-/// the oldest of `all` that have a queue, as many as the partition has `replicas`.
+/// Whether `replica` held its partition before the moves that are still in progress. `all` lists
+/// the replicas that have a queue; the oldest `replicas` of them qualify.
 #[must_use]
 pub fn is_senior_replica<'n>(
     replica: &str,

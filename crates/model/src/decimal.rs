@@ -1,7 +1,7 @@
 //! Exact amounts and their sums, with twelve decimals.
 //!
-//! Invariant: text is rounded once, half to even, and never passes through a float. A sum of 10^17
-//! values fits, so none wraps.
+//! Invariant: parsing rounds once, half to even, and never uses a float. A sum of 10^17 values does
+//! not overflow.
 
 use std::fmt;
 use std::ops::{Add, Neg};
@@ -10,70 +10,70 @@ use thiserror::Error;
 
 /// The number of decimals that are kept.
 pub const DECIMALS: usize = 12;
-/// The most digits of a value before its point.
+/// Maximum number of integer digits of a value.
 const VALUE_DIGITS: i64 = 20;
-/// The most digits that always fit a `u64`.
+/// Maximum number of digits that always fit in a `u64`.
 const U64_DIGITS: usize = 19;
-/// The same for a sum.
+/// Maximum number of integer digits of a sum.
 const SUM_DIGITS: i64 = 37;
 const ONE: u64 = 10_u64.pow(DECIMALS as u32);
 
-/// Why a text is not an amount. The messages continue its name.
+/// Why a text is not an amount. Each message is worded to follow the field's name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum DecimalError {
-    /// It is not a number as JSON writes them.
+    /// The text is not a JSON number.
     #[error("must be a number like 820, -0.0125 or 1.5e3, without separators or a unit")]
     Form,
-    /// It has too many digits before its point.
+    /// The number has more integer digits than this limit.
     #[error("must be above -10^{0} and below 10^{0}; use a larger unit")]
     TooLarge(i64),
 }
 
-/// An amount. As text it has neither an exponent nor trailing zeros.
+/// A fixed-point amount. Its text form has neither an exponent nor trailing zeros.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Decimal {
-    /// Rounded down, so that fields compare as numbers do.
+    /// The floor of the amount, so that the derived ordering is numeric.
     whole: i128,
     fraction: u64,
 }
 
 impl Decimal {
-    /// Nothing.
+    /// Zero.
     pub const ZERO: Self = Self {
         whole: 0,
         fraction: 0,
     };
 
-    /// Reads the value of a reading: a JSON number below 10^20.
+    /// Parses the value of a reading: a JSON number with a magnitude below 10^20.
     ///
     /// # Errors
-    /// If it is anything else.
+    /// If `text` is not a JSON number, or is out of range.
     #[inline]
     pub fn value(text: &str) -> Result<Self, DecimalError> {
         Self::read(text, VALUE_DIGITS)
     }
 
-    /// Reads a JSON number that may be as large as a sum.
+    /// Parses a sum: a JSON number with a magnitude below 10^37.
     ///
     /// # Errors
-    /// If it is anything else.
+    /// If `text` is not a JSON number, or is out of range.
     pub fn sum(text: &str) -> Result<Self, DecimalError> {
         Self::read(text, SUM_DIGITS)
     }
 
-    /// Whether a reading may have it.
+    /// Whether the amount is in the range allowed for a reading's value.
     #[must_use]
     pub fn is_value(self) -> bool {
         self.has_digits(VALUE_DIGITS as u32)
     }
 
-    /// Whether it has at most so many digits before its point.
+    /// Whether the amount has at most `digits_max` integer digits.
     #[inline]
     pub(crate) fn has_digits(self, digits_max: u32) -> bool {
         self.max(-self).whole < 10_i128.pow(digits_max)
     }
 
-    /// Writes its text. That takes a third of the time of `write!`.
+    /// Formats the amount, in a third of the time that `write!` takes.
     #[inline]
     pub(crate) fn write_to(self, out: &mut impl fmt::Write) -> fmt::Result {
         let (size, mut digits) = (self.max(-self), itoa::Buffer::new());
@@ -92,13 +92,13 @@ impl Decimal {
         out.write_str(digits.format(ONE + size.fraction)[1..].trim_end_matches('0'))
     }
 
-    /// The greatest integer that is not above it, and the rest in units of 10^-12.
+    /// The floor of the amount, and the remainder in units of 10^-12.
     #[must_use]
     pub fn parts(self) -> (i128, u64) {
         (self.whole, self.fraction)
     }
 
-    /// The amount with these [parts](Self::parts); `None` if the rest is 1 or more.
+    /// The inverse of [`parts`](Self::parts); `None` if `fraction` is 10^12 or more.
     #[must_use]
     pub fn from_parts(whole: i128, fraction: u64) -> Option<Self> {
         (fraction < ONE).then_some(Self { whole, fraction })
@@ -138,7 +138,7 @@ impl<'t> Written<'t> {
             [b'e' | b'E', b'+', rest @ ..] | [b'e' | b'E', rest @ ..] => (1, digits(rest)?),
             _ => (1, (&[][..], rest)),
         };
-        // No text is so long that a greater exponent would change its value.
+        // Saturate: no text has enough digits for a larger exponent to change the result.
         let add = |sum: i64, digit: &u8| (sum * 10 + i64::from(digit - b'0')).min(1 << 48);
         rest.is_empty().then(|| Self {
             whole,
@@ -147,9 +147,9 @@ impl<'t> Written<'t> {
         })
     }
 
-    /// `None` if it has more digits before its point.
+    /// Rounds to `DECIMALS` places; `None` if there are more than `digits_max` integer digits.
     fn rounded(&self, digits_max: i64) -> Option<Decimal> {
-        // Nearly all amounts need no rounding, and the store reads each several times.
+        // Fast path: nearly all amounts need no rounding, and the store parses each several times.
         if self.exponent == 0
             && self.whole.len() <= U64_DIGITS
             && let Some(zeros) = DECIMALS.checked_sub(self.fraction.len())
@@ -201,7 +201,7 @@ impl Add for Decimal {
     fn add(self, other: Self) -> Self {
         let fraction = self.fraction + other.fraction;
         let carry = fraction >= ONE;
-        // Only damaged files have sums that wrap, and those must not cause a panic.
+        // Only a corrupt file can cause an overflow, and corrupt files must not cause a panic.
         let whole = self.whole.wrapping_add(other.whole);
         Self {
             whole: whole.wrapping_add(carry.into()),

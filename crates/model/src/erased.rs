@@ -1,4 +1,4 @@
-//! The tenants that are erased, and the marks that erase them.
+//! Erased tenants, and the marks (tombstones) that erase them.
 //!
 //! Invariant: the digest of a set depends on its names alone, and is 0 for the empty set.
 
@@ -7,7 +7,7 @@ use std::ops::Bound;
 
 use super::{GroupKind, GroupName, ItemHash, Partitioning, TenantItems, TenantName};
 
-/// The most erased tenants of a service. Every node has their names in memory.
+/// Maximum number of erased tenants. Every node keeps their names in memory.
 pub const ERASED_TENANTS_MAX: usize = 100_000;
 
 /// A set of erased tenants.
@@ -40,7 +40,7 @@ impl ErasedTenants {
         !self.is_empty() && self.names.contains(tenant)
     }
 
-    /// Whether a group is that of an erased tenant, and not its mark.
+    /// Whether `group` belongs to an erased tenant. The mark itself is never hidden.
     #[inline]
     #[must_use]
     pub fn hides(&self, group: &GroupName) -> bool {
@@ -55,14 +55,14 @@ impl ErasedTenants {
         self.names.len()
     }
 
-    /// Whether there is none.
+    /// Whether the set is empty.
     #[inline]
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.names.is_empty()
     }
 
-    /// A number by which two sets are compared.
+    /// An order-independent hash of the names, for comparing sets.
     #[must_use]
     pub fn digest(&self) -> u64 {
         self.digest
@@ -73,7 +73,7 @@ impl ErasedTenants {
         self.names.iter()
     }
 
-    /// Those after a name, or all.
+    /// The tenants after `name`, ascending; all tenants if `name` is `None`.
     pub fn after(&self, name: Option<&TenantName>) -> impl Iterator<Item = &TenantName> {
         let start = name.map_or(Bound::Unbounded, Bound::Excluded);
         self.names.range::<TenantName, _>((start, Bound::Unbounded))
@@ -100,7 +100,8 @@ fn digest_of(tenant: &TenantName) -> u64 {
 }
 
 impl TenantItems {
-    /// The mark that erases a tenant: the least hash of each partition, so that each gets one key.
+    /// The mark that erases a tenant. It has the lowest hash of each partition, so that every
+    /// partition receives one key.
     #[must_use]
     pub fn mark(tenant: &TenantName, partitioning: Partitioning) -> Self {
         let ranges = partitioning.of_tenant(tenant.as_str()).ranges();

@@ -1,7 +1,6 @@
 //! Decodes the little-endian fields of messages, snapshots and tokens.
 //!
-//! Invariant: no input causes a panic, or an allocation before the bytes that it is for have
-//! arrived.
+//! Invariant: no input causes a panic, and nothing is allocated for bytes that have not arrived.
 //!
 //! The files of a store have a decoder of their own, `bytes.rs` in `headcount-store`: their formats
 //! have checksums and variable-length integers, and their errors name a place in a file.
@@ -19,7 +18,7 @@ impl<'b> Fields<'b> {
     /// Takes the next `N` bytes.
     ///
     /// # Errors
-    /// If there are fewer.
+    /// If fewer bytes remain.
     pub fn take<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
         let (head, rest) = self.0.split_first_chunk().ok_or(SHORT)?;
         self.0 = rest;
@@ -29,18 +28,18 @@ impl<'b> Fields<'b> {
     /// Takes the next `count` bytes.
     ///
     /// # Errors
-    /// If there are fewer.
+    /// If fewer bytes remain.
     pub fn take_slice(&mut self, count: usize) -> Result<&'b [u8], Malformed> {
         let (head, rest) = self.0.split_at_checked(count).ok_or(SHORT)?;
         self.0 = rest;
         Ok(head)
     }
 
-    /// Takes the items of a tenant: the length of its name (u16), the name, the number of hashes
-    /// (u32, at least 1), and the hashes.
+    /// Takes one group of items: the length of the group's name (u16), the name, the number of
+    /// hashes (u32, at least 1), and the hashes.
     ///
     /// # Errors
-    /// If there are fewer bytes, or the name is not valid.
+    /// If the input is truncated, the name is not valid, or there are no hashes.
     pub fn take_tenant(&mut self) -> Result<(GroupName, &'b [[u8; ITEM_HASH_BYTES]]), Malformed> {
         let name_bytes = usize::from(u16::from_le_bytes(self.take()?));
         let name = std::str::from_utf8(self.take_slice(name_bytes)?)

@@ -1,5 +1,5 @@
-//! The generation of a counter's store. The store and the counter's queue on the broker both hold
-//! it, so that replacement of one of them by an older copy is detected.
+//! The generation of a counter's store. Both the store and the counter's queue on the broker hold
+//! it, which reveals when either is replaced by an older copy.
 //!
 //! Invariant: a generation is drawn at random and used once.
 
@@ -24,12 +24,12 @@ impl fmt::Debug for Generation {
     }
 }
 
-/// A generation in the form that a store keeps it.
+/// A generation as recorded in a store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KeptGeneration {
     /// The generation.
     pub generation: Generation,
-    /// Whether the generation was on the broker when the store recorded it. `false` means that it
-    /// is about to be put there, by a store that had no generation on this broker.
+    /// Whether the generation was on the broker when the store recorded it. `false` means that the
+    /// store had no generation on this broker, and is about to publish its first.
     pub is_placed: bool,
 }

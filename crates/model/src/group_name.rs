@@ -1,8 +1,9 @@
-//! The name of a group of keys: a tenant's ids, its sightings in one quarter-hour, its voids, the
-//! mark that erases it, the ids of its readings, or those that were reported with one version.
+//! The name of a group of keys. A group holds one of the following for a tenant: its ids, its
+//! sightings in one quarter-hour, its voids, the mark that erases it, the ids of its readings, or
+//! its readings that share one version.
 //!
-//! Invariant: a group has one name, and no tenant has the name of another kind of group. Groups
-//! sort by [kind](GroupKind), then by tenant, then by time.
+//! Invariant: a group has exactly one name, and no tenant name collides with the name of another
+//! kind of group. Groups sort by [kind](GroupKind), then by tenant, then by time.
 //!
 //! | group | name |
 //! |---|---|
@@ -14,9 +15,9 @@
 //! | a reading with its id | the same, byte 0x00, the id |
 //! | ids | the tenant's name, which has no control characters |
 //!
-//! The number has four digits of base 64, the most significant first; a digit is its value plus
-//! 0x30. So every name is UTF-8. The kind stands first, so that a page of tenants crosses no
-//! sightings (docs/adr/0025-sightings.md).
+//! The quarter-hour is written as four base-64 digits, most significant first. A digit is its value
+//! plus 0x30, so every name is UTF-8. The kind comes first, so that listing tenants does not have
+//! to skip sightings (docs/adr/0025-sightings.md).
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -28,9 +29,9 @@ use strum::VariantArray;
 use super::{CheckedTenant, NameError, Quarter, TenantName, Version, check_item_id};
 use crate::reading::{VersionParts, split_at};
 
-/// Less than every character of a tenant's name.
+/// Sorts before every character that a tenant's name can contain.
 const SEPARATOR: char = '\x01';
-/// Neither a version nor an id has it.
+/// Separates a version from an id. Neither can contain this character.
 const BEFORE_ID: char = '\0';
 const DIGITS: usize = 4;
 const DIGIT_BITS: usize = Quarter::BITS as usize / DIGITS;
@@ -39,15 +40,16 @@ const ZERO: u8 = b'0';
 /// What the keys of a group are, in the order in which groups sort.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, VariantArray)]
 pub enum GroupKind {
-    /// The tenant is erased. It comes first, so that a reader knows which keys it hides.
+    /// The tombstone of an erased tenant. Sorts first, so that a reader sees it before the keys
+    /// that it hides.
     Mark,
-    /// Ids that do not count, whenever they come.
+    /// Ids that do not count, whether they are posted before or after the void.
     Voids,
     /// Ids that were seen in a quarter-hour.
     Sightings,
-    /// Ids that were posted or voided as readings. They are in no count.
+    /// Ids that were posted or voided as readings. They do not add to any count.
     ReadingIds,
-    /// Ids of readings that have a version. A store keeps them as rows, not as keys.
+    /// Ids of readings that share a version. A store keeps them as rows, not as keys.
     Readings,
     /// Ids that were posted or voided.
     Ids,
@@ -59,7 +61,7 @@ impl GroupKind {
     /// All kinds, in their order.
     pub const ALL: &[Self] = Self::VARIANTS;
 
-    /// The control character with which its names begin.
+    /// The control character that starts the names of this kind.
     #[inline]
     const fn prefix(self) -> Option<u8> {
         match self {
@@ -92,7 +94,7 @@ impl GroupKind {
         Self::try_of(name).unwrap_or(Self::Ids)
     }
 
-    /// Whether its keys take others back.
+    /// Whether keys of this kind are tombstones, which cancel other keys.
     #[inline]
     #[must_use]
     pub fn takes_back(self) -> bool {
@@ -102,7 +104,7 @@ impl GroupKind {
         }
     }
 
-    /// Whether each of its keys needs a key of the same hash among its [ids](GroupName::ids).
+    /// Whether each key of this kind needs a key with the same hash in [`GroupName::ids`].
     #[inline]
     #[must_use]
     pub fn needs_id(self) -> bool {
@@ -112,7 +114,7 @@ impl GroupKind {
         }
     }
 
-    /// The first and the last of a tenant's groups of this kind that a store has keys in.
+    /// The inclusive range of group names in which a store keeps a tenant's keys of this kind.
     #[must_use]
     pub fn groups_of(self, tenant: CheckedTenant<'_>) -> [GroupName; 2] {
         [Quarter::FIRST, Quarter::LAST].map(|quarter| match self {
@@ -125,7 +127,7 @@ impl GroupKind {
         })
     }
 
-    /// The beginning of the names of a tenant's groups.
+    /// The common prefix of the names of a tenant's groups of this kind.
     #[inline]
     fn name(self, tenant: CheckedTenant<'_>) -> SmolStrBuilder {
         let mut name = SmolStrBuilder::new();
@@ -143,7 +145,7 @@ impl GroupKind {
 pub struct GroupName(SmolStr);
 
 impl GroupName {
-    /// Reads a name, as [`Self::as_str`] returned it.
+    /// Parses a name; the inverse of [`Self::as_str`].
     ///
     /// # Errors
     /// The first rule that `text` breaks.
@@ -193,7 +195,8 @@ impl GroupName {
         Self::of_reading(tenant, version, None)
     }
 
-    /// The same with the text of an id, which must be valid. A void keeps none.
+    /// Like [`Self::of_readings`], but also embeds the text of `id`, which must be valid. The id is
+    /// omitted for a void.
     #[must_use]
     pub fn of_reading(tenant: CheckedTenant<'_>, version: &Version, id: Option<&str>) -> Self {
         let (tenant, text) = (tenant.as_str(), version.as_str());
@@ -216,7 +219,7 @@ impl GroupName {
         self.reading().map(|(version, _)| version)
     }
 
-    /// The same, and the text of its id if it has that.
+    /// The version of a group of readings, and the text of the id if the name embeds it.
     #[must_use]
     pub fn reading(&self) -> Option<(Version, Option<&str>)> {
         split_reading(&self.0).map(|(version, id)| (Version::trusted(version), id))
@@ -229,26 +232,26 @@ impl GroupName {
         split_reading(&self.0)
     }
 
-    /// The text of the id of a reading, if it has that.
+    /// The text of a reading's id, if the name embeds it.
     #[inline]
     #[must_use]
     pub fn reading_id(&self) -> Option<&str> {
         split_reading(&self.0)?.1
     }
 
-    /// Its name without the text of an id.
+    /// The name without the embedded id.
     #[inline]
     fn without_id(&self) -> &str {
         &self.0[..self.0.len() - self.reading_id().map_or(0, |id| id.len() + 1)]
     }
 
-    /// Removes the text of an id.
+    /// Removes the embedded id, if any.
     pub(crate) fn forget_id(&mut self) {
         self.0 = self.without_id().into();
     }
 
-    /// Whether it is of *extended* readings, which release 0.4 cannot read: it has the text of an
-    /// id, or exceeds the limits of that release.
+    /// Whether this is a group of *extended* readings, which release 0.4 cannot read: the name
+    /// embeds an id, or the version exceeds the limits of that release.
     #[inline]
     #[must_use]
     pub fn is_extended(&self) -> bool {
@@ -258,7 +261,7 @@ impl GroupName {
         })
     }
 
-    /// The group that has the ids of its keys.
+    /// The group that holds the ids to which this group's keys refer.
     #[must_use]
     pub fn ids(&self) -> Self {
         match self.kind() {
@@ -269,11 +272,11 @@ impl GroupName {
         }
     }
 
-    /// What its keys are.
+    /// The kind of the group.
     #[inline]
     #[must_use]
     pub fn kind(&self) -> GroupKind {
-        // A name of an unknown kind is refused when it is read.
+        // The default is never used: parsing rejects names of unknown kinds.
         GroupKind::try_of(&self.0).unwrap_or(GroupKind::Ids)
     }
 
@@ -326,14 +329,15 @@ impl GroupName {
     }
 }
 
-/// Whether the name of a group is that of sightings.
+/// Whether `name` is the name of a group of sightings.
 #[inline]
 #[must_use]
 pub fn is_sightings(name: &str) -> bool {
     name.bytes().next() == GroupKind::Sightings.prefix()
 }
 
-/// The tenant in the name of a group; all of a malformed name, which is then no valid tenant.
+/// Extracts the tenant from a group's name. A malformed name is returned whole, and so fails
+/// validation as a tenant.
 #[inline]
 pub(crate) fn tenant_of(name: &str) -> &str {
     match GroupKind::try_of(name) {
@@ -346,7 +350,7 @@ pub(crate) fn tenant_of(name: &str) -> &str {
     }
 }
 
-/// The texts of the version and of the id in the name of a group of readings.
+/// Extracts the texts of the version and the id from the name of a group of readings.
 #[inline]
 fn split_reading(name: &str) -> Option<(&str, Option<&str>)> {
     let rest = name.strip_prefix(char::from(GroupKind::Readings.prefix()?))?;
@@ -363,7 +367,8 @@ fn split(name: &str) -> Option<(&str, Quarter)> {
     Some((name.get(1..=tenant.len())?, quarter))
 }
 
-/// The tenant and the quarter-hour in the bytes of a name of sightings. The tenant is not checked.
+/// Splits the name of a group of sightings into tenant and quarter-hour. Does not validate the
+/// tenant.
 #[inline]
 #[must_use]
 pub fn split_sightings(name: &[u8]) -> Option<(&[u8], Quarter)> {

@@ -1,8 +1,8 @@
-//! Items as hashes, grouped by tenant: the content of posts and of batches.
+//! Item hashes by group: the content of posts and of batches.
 //!
-//! Invariant: the tenants are in ascending order, without duplicates, each with at least one hash.
-//! Each item of a batch belongs to one post. So an item that is new, which is marked once, is
-//! reported to one post.
+//! Invariant: the groups are sorted by name, without duplicates, each with at least one hash. Each
+//! item of a batch belongs to one post, and a new item is marked once, so exactly one post reports
+//! it as new.
 
 use std::borrow::Borrow;
 use std::ops::Deref;
@@ -23,7 +23,7 @@ pub(crate) fn concatenated<'h>(parts: impl Iterator<Item = &'h [ItemHash]> + Clo
     let mut hashes = ItemHashes::with_capacity(parts.clone().map(<[_]>::len).sum());
     for part in parts {
         match part {
-            // Most parts have one, which costs less than a call that copies memory.
+            // Most parts have a single hash, and a push is cheaper than a `memcpy` call.
             [hash] => hashes.push(*hash),
             _ => hashes.extend_from_slice(part),
         }
@@ -35,26 +35,30 @@ pub(crate) fn concatenated<'h>(parts: impl Iterator<Item = &'h [ItemHash]> + Clo
 /// mark, or its readings with one version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TenantItems {
-    /// The group. [`Self::kind`] says what its keys are; the field keeps the name of its release.
+    /// The name of the group, which encodes the tenant, the [kind](Self::kind) of the keys, and any
+    /// quarter-hour, version or reading id. It equals the tenant's name only for
+    /// [`GroupKind::Ids`]; use [`GroupName::tenant`] to get the tenant. The field is called
+    /// `tenant` for compatibility with earlier releases.
     pub tenant: GroupName,
     /// The hashes of the items' ids. Duplicates are harmless.
     pub hashes: ItemHashes,
 }
 
 impl TenantItems {
-    /// What the keys are.
+    /// The kind of the group.
     #[inline]
     #[must_use]
     pub fn kind(&self) -> GroupKind {
         self.tenant.kind()
     }
 
-    /// About half the most memory that its readings take during their commit, in bytes. That can be
-    /// thousands of times their size in a post or batch. Ids are left out: a body limits them.
+    /// About half the peak memory needed to commit the group's readings, in bytes. This can be
+    /// thousands of times their size in a post or batch. Excludes the text of ids, which the size
+    /// of a request body already limits.
     #[inline]
     #[must_use]
     pub fn readings_weight(&self) -> usize {
-        /// Half of what a row takes besides its text.
+        /// Half the memory of a row, excluding its text.
         const ROW_BYTES: usize = 64;
         self.tenant.reading_texts().map_or(0, |(version, id)| {
             let text_bytes = self.tenant.as_str().len() - id.map_or(0, |id| id.len() + 1);
@@ -76,14 +80,14 @@ pub fn item_count(groups: &[TenantItems]) -> usize {
     groups.iter().map(|group| group.hashes.len()).sum()
 }
 
-/// The first kind among ascending groups, which decides their format.
+/// The kind of the first of the sorted `groups`, which determines their format.
 #[inline]
 #[must_use]
 pub fn first_kind(groups: &[TenantItems]) -> GroupKind {
     groups.first().map_or(GroupKind::Ids, TenantItems::kind)
 }
 
-/// Whether any of ascending groups is of readings.
+/// Whether any of the sorted `groups` holds readings or their ids.
 #[inline]
 #[must_use]
 pub fn has_readings(groups: &[TenantItems]) -> bool {
@@ -94,7 +98,7 @@ pub fn has_readings(groups: &[TenantItems]) -> bool {
     others.any(|kind| kind > GroupKind::Sightings)
 }
 
-/// Whether any of ascending groups [is extended](GroupName::is_extended).
+/// Whether any of the sorted `groups` [is extended](GroupName::is_extended).
 #[must_use]
 pub fn has_extended(groups: &[TenantItems]) -> bool {
     let mut others = groups
@@ -103,7 +107,7 @@ pub fn has_extended(groups: &[TenantItems]) -> bool {
     others.any(|group| group.tenant.is_extended())
 }
 
-/// Items grouped by tenant. A post is grouped once, where it is parsed.
+/// Items sorted into groups. A post is grouped once, where it is parsed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct GroupedItems(Vec<TenantItems>);
 
@@ -126,8 +130,8 @@ impl From<Vec<TenantItems>> for GroupedItems {
 }
 
 impl GroupedItems {
-    /// Sorts `groups`, and combines those of the same tenant. They keep their order, so that equal
-    /// content in the same order of arrival has one form. `visit` gets the place of each.
+    /// Sorts `groups`, and merges groups with the same name. The sort is stable, so that the same
+    /// input always has the same form. Calls `visit` with each input index, in output order.
     fn combined<G: Borrow<TenantItems>>(groups: &[G], mut visit: impl FnMut(usize)) -> Self {
         let names = groups.iter().map(|group| group.borrow().tenant.as_str());
         let mut sorted = Vec::new();
@@ -141,7 +145,7 @@ impl GroupedItems {
         Self(sorted)
     }
 
-    /// The voids of these items.
+    /// Converts the items to voids of the same ids.
     #[must_use]
     pub fn into_voids(mut self) -> Self {
         for group in &mut self.0 {
@@ -150,7 +154,7 @@ impl GroupedItems {
         self.0.into()
     }
 
-    /// The voids of the readings with the ids of these items.
+    /// Converts the items to voids of the readings with the same ids.
     #[must_use]
     pub fn into_reading_voids(mut self) -> Self {
         for group in &mut self.0 {
@@ -159,15 +163,15 @@ impl GroupedItems {
         self.0.into()
     }
 
-    /// The same without the texts of the ids of readings.
+    /// Strips the text of ids from readings, leaving only their hashes.
     #[must_use]
     pub fn without_ids(mut self) -> Self {
         self.0.iter_mut().for_each(|group| group.tenant.forget_id());
         self.0.into()
     }
 
-    /// Merges the items of `posts`. Also returns which items belong to which post. It
-    /// copies them, so several posts briefly take twice their memory; the batch size bounds that.
+    /// Merges the items of `posts`. Also returns which items belong to which post. Merging copies
+    /// the items, which briefly doubles their memory; the batch size limit bounds that.
     pub(super) fn merge(mut posts: impl ExactSizeIterator<Item = Self>) -> (Self, Shares) {
         let mut shares = Shares {
             posts: posts.len(),
@@ -190,7 +194,7 @@ impl GroupedItems {
     /// Splits the items by partition. Partitions without items are left out.
     #[must_use]
     pub fn split(self, partitioning: Partitioning) -> Vec<(Partition, Self)> {
-        // With some room for chance, few parts have to grow.
+        // An eighth more than the mean, so that few parts have to reallocate.
         let groups = item_count(&self) * 9 / 8 / usize::from(partitioning.count());
         let part = || Self(Vec::with_capacity(groups.min(self.len())));
         let parts = partitioning.all().map(|of| (of, part()));
@@ -263,10 +267,9 @@ impl Marks {
 /// The items of a batch that were counted for the first time.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NewItems {
-    /// Their number.
+    /// The number of new items.
     pub count: u64,
-    /// The marks of these items, if the batch [has items of several
-    /// posts](super::Batch::unmarked).
+    /// Which items are new, if the batch [has items of several posts](super::Batch::unmarked).
     pub marks: Marks,
     /// The readings that may not count as they were sent, by their indexes in the batch, ascending.
     pub misses: Vec<(usize, Miss)>,
@@ -276,8 +279,8 @@ pub struct NewItems {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Shares {
     posts: usize,
-    /// A post, by its index in the batch, and the number of consecutive items of the batch that
-    /// belong to it. Empty if there is one post.
+    /// The owners of the batch's items, run-length encoded: a post's index, and a number of
+    /// consecutive items. Empty if there is only one post.
     runs: Vec<(u32, u32)>,
 }
 
@@ -298,7 +301,7 @@ impl Shares {
         of_posts
     }
 
-    /// Returns the misses of each post; nothing if the batch has none.
+    /// Returns the misses of each post, or an empty vector if the batch has none.
     #[must_use]
     pub fn misses_of_posts(&self, new: &NewItems) -> Vec<Misses> {
         if new.misses.is_empty() {

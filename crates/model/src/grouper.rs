@@ -12,7 +12,7 @@ use super::{CheckedTenant, GroupName, GroupedItems, Quarter, TenantItems};
 /// Collects valid items, and returns them as [`GroupedItems`].
 #[derive(Default)]
 pub struct Grouper {
-    /// The tenants of the stretches, one after the other.
+    /// The tenant names of all stretches, concatenated.
     names: String,
     stretches: SmallVec<[Stretch; 1]>,
     ids: IdHasher,
@@ -20,7 +20,7 @@ pub struct Grouper {
 
 /// Consecutive items of one group.
 struct Stretch {
-    /// Where its tenant is in [`Grouper::names`].
+    /// The range of the tenant's name in [`Grouper::names`].
     tenant: std::ops::Range<usize>,
     quarter: Option<Quarter>,
     /// The index of its first item.
@@ -28,7 +28,7 @@ struct Stretch {
 }
 
 impl Grouper {
-    /// Adds an item, or with a quarter-hour an event.
+    /// Adds an item, or an event if `quarter` is given.
     pub fn add(&mut self, tenant: CheckedTenant<'_>, quarter: Option<Quarter>, id: &str) {
         let last = self.stretches.last();
         let tenant = match last.filter(|last| self.tenant(last).as_str() == tenant.as_str()) {
@@ -48,7 +48,7 @@ impl Grouper {
         self.ids.push(id);
     }
 
-    /// The groups.
+    /// Hashes the remaining ids and returns the groups.
     #[must_use]
     pub fn finish(mut self) -> GroupedItems {
         let hashes = std::mem::take(&mut self.ids).finish();

@@ -1,6 +1,7 @@
 //! Which tenants grow fastest.
 //!
-//! Invariant: it is an estimate for people. No count, and no answer about items, depends on it.
+//! Invariant: growth is an estimate for display. No count, and no answer about items, depends on
+//! it.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,9 +10,9 @@ use super::TenantName;
 /// The tenants with the most new items of the last minutes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Growth {
-    /// Duration of the time that it covers, until now, in seconds.
+    /// Length of the window, which ends now, in seconds.
     pub seconds: u64,
-    /// New items of all tenants in that time.
+    /// New items of all tenants in the window.
     pub new: u64,
     /// Whether the numbers of single tenants are estimated from a sample.
     pub approximate: bool,
@@ -22,8 +23,8 @@ pub struct Growth {
 /// The growth of one tenant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TenantGrowth {
-    /// Its name.
+    /// The tenant's name.
     pub tenant: TenantName,
-    /// Its new items.
+    /// The tenant's new items in the window.
     pub new: u64,
 }

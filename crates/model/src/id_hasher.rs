@@ -1,11 +1,11 @@
 //! Hashes the ids of a post several at a time.
 //!
-//! Invariant: the hashes are those of [`ItemHash::of_id`], in the order of the ids.
+//! Invariant: the hashes equal the results of [`ItemHash::of_id`], in the order of the ids.
 //!
-//! An id of at most 64 bytes is a single call of BLAKE3's compression function, whose steps depend
-//! on each other. Several ids side by side fill the processor's vectors instead. The library does
-//! that only for whole blocks, so the function is repeated here, after section 2.2 of the
-//! [specification](https://github.com/BLAKE3-team/BLAKE3-specs).
+//! An id of at most 64 bytes takes a single call of BLAKE3's compression function, whose steps
+//! depend on each other. Hashing several ids side by side fills the SIMD lanes instead. The
+//! `blake3` crate does that only for whole blocks, so the function is reimplemented here, following
+//! section 2.2 of the [specification](https://github.com/BLAKE3-team/BLAKE3-specs).
 
 use std::array;
 
@@ -38,22 +38,22 @@ const FLAGS: u32 = 1 | 2 | 8;
 #[derive(Default)]
 pub(crate) struct IdHasher {
     hashes: SmallVec<[ItemHash; 1]>,
-    /// Made for the second id, because most posts have one.
+    /// Allocated at the second id, because most posts have only one.
     waiting: Option<Box<Waiting>>,
 }
 
 /// Ids that are not hashed yet.
 struct Waiting {
     count: usize,
-    /// Their bytes, padded with zeros.
+    /// The bytes of each id, padded with zeros.
     blocks: [[u8; BLOCK_BYTES]; LANES],
     lengths: [u32; LANES],
-    /// The indexes of their hashes.
+    /// The index of each id's hash in the output.
     places: [usize; LANES],
 }
 
 impl ItemHash {
-    /// Hashes many ids, in a fraction of the time of one after the other.
+    /// Hashes many ids, several times faster than calling [`Self::of_id`] for each.
     #[must_use]
     pub fn of_ids<'i>(ids: impl IntoIterator<Item = &'i str>) -> SmallVec<[Self; 1]> {
         let mut hasher = IdHasher::default();

@@ -2,8 +2,8 @@
 //!
 //! Invariant: names and ids have a limited number of characters, no control characters, and are
 //! never `.` or `..`. They are compared byte for byte; they are not trimmed, folded or normalised.
-//! Only the ids of readings are stored; of others, their [`ItemHash`] is. An id has the same hash
-//! on every node and in every release, because the hash is part of the formats.
+//! Only readings store the text of their id; other items store just its [`ItemHash`]. An id has the
+//! same hash on every node and in every release, because the hash is part of the formats.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -93,8 +93,8 @@ impl ItemHash {
         Self(bytes)
     }
 
-    /// Appends the bytes of `hashes` to `bytes`. One reservation for all of them makes that several
-    /// times as fast as one for each.
+    /// Appends the bytes of `hashes` to `bytes`. Resizing once is several times faster than
+    /// appending each hash separately.
     #[inline]
     pub fn append_all(hashes: &[Self], bytes: &mut Vec<u8>) {
         let begin = bytes.len();
@@ -160,13 +160,13 @@ impl TenantName {
         CheckedTenant::new(text).map(Self::from)
     }
 
-    /// The name that no other one precedes.
+    /// The valid name that sorts first.
     #[must_use]
     pub fn least() -> Self {
         CheckedTenant(" ").into()
     }
 
-    /// The group of its voids.
+    /// The group of the tenant's voids.
     #[must_use]
     pub fn voids(&self) -> GroupName {
         GroupName::of_voids(self.tenant())

@@ -1,6 +1,6 @@
 //! The JSON of the values that nodes send each other.
 //!
-//! Invariant: a value is rejected if its own type would not allow it.
+//! Invariant: deserializing validates a value as its type's constructor does.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -14,7 +14,8 @@ use super::{
     TenantName, ValueSet, Version,
 };
 
-/// Parses a string, without a copy of it, by a function. The other field describes its form.
+/// A visitor that parses a string without copying it. Holds a description of the expected form, and
+/// the parsing function.
 struct Text<F>(&'static str, F);
 
 impl<T, F: Fn(&str) -> Option<T>> Visitor<'_> for Text<F> {
@@ -29,7 +30,7 @@ impl<T, F: Fn(&str) -> Option<T>> Visitor<'_> for Text<F> {
     }
 }
 
-/// Implements the JSON of values that are strings.
+/// Implements `Serialize` and `Deserialize` for types that are JSON strings.
 macro_rules! strings {
     ($($type:ty, $form:literal, |$value:ident, $to:ident| $write:expr, $read:expr;)+) => {$(
         impl Serialize for $type {

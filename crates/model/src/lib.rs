@@ -72,5 +72,5 @@ pub use usage::*;
 /// The file with the API keys of a service, in its data directory.
 pub const KEYS_FILE: &str = "KEYS";
 
-/// The file with the secret for backups of a node without a cluster's secret.
+/// The file with the backup secret, used by a node that has no cluster secret.
 pub const SECRET_FILE: &str = "BACKUP-SECRET";

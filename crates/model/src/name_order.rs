@@ -1,20 +1,20 @@
-//! Sorts many names by numbers, which costs a fraction of comparing their bytes.
+//! Sorts many names by integer keys, which is much cheaper than comparing their bytes.
 //!
-//! Invariant: the order is that of the bytes, and equal names stay in the order of their places.
+//! Invariant: the result is in byte order, and the sort is stable.
 
-/// Bytes of a name that its key has. The other four bytes of the key are the name's place.
+/// Number of a name's bytes in its sort key (the head). The other four bytes hold the name's index.
 const HEAD_BYTES: usize = 12;
 
-/// Calls `each` for every distinct name, in ascending order, with the places that have it.
+/// Calls `each` for every distinct name, in ascending order, with the indexes at which it occurs.
 ///
-/// There are at most `u32::MAX` names, and none ends with a zero byte or has two in a row.
+/// Requires at most `u32::MAX` names, none of which ends with a zero byte or has two in a row.
 pub(crate) fn each_ascending(names: &[&str], mut each: impl FnMut(&mut [usize])) {
     let mut keys = Vec::from_iter(0..names.len() as u128);
     each_after(names, &mut keys, 0, &mut Vec::new(), &mut each);
 }
 
-/// The same for the names of `keys`, which begin with the same `skipped` bytes. It sorts them by
-/// the first bytes in which they differ, and those that are alike there by later ones.
+/// The recursive step of [`each_ascending`], for names that share their first `skipped` bytes.
+/// Sorts `keys` by the bytes after the common prefix, and recurses to break ties.
 fn each_after(
     names: &[&str],
     keys: &mut [u128],
@@ -24,14 +24,14 @@ fn each_after(
 ) {
     let place = |key: &u128| *key as u32 as usize;
     let rest = |key: &u128| &names[place(key)].as_bytes()[skipped..];
-    // Names tend to begin alike: `tenant-17`, `tenant-4`.
+    // Names often share a prefix: `tenant-17`, `tenant-4`.
     let common = common_bytes(keys.iter().map(rest));
     for key in &mut *keys {
         *key = head(&rest(key)[common..]) | place(key) as u128;
     }
     keys.sort_unstable();
     for alike in keys.chunk_by_mut(|one, next| one >> u32::BITS == next >> u32::BITS) {
-        // A head that ends with two zeros is all the rest of its name.
+        // Two trailing zeros are padding: the names end within the head, so they are equal.
         if alike.len() > 1 && (alike[0] >> u32::BITS) as u16 != 0 {
             each_after(
                 names,
@@ -48,7 +48,7 @@ fn each_after(
     }
 }
 
-/// The number of bytes with which all names begin.
+/// The length of the names' longest common prefix.
 fn common_bytes<'n>(mut names: impl Iterator<Item = &'n [u8]>) -> usize {
     let mut common = names.next().unwrap_or_default();
     for name in names {

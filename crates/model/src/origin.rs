@@ -1,6 +1,6 @@
-//! What a store is part of: which service, which partition, and which backup it was made from.
+//! The origin of a store: its service, its partition, and the backup that it was restored from.
 //!
-//! Invariant: a store only gains ids of its service, so a backup fits its service ever after.
+//! Invariant: a store only gains service ids, so a backup keeps matching its service.
 
 use std::fmt;
 
@@ -54,8 +54,8 @@ impl TryFrom<String> for ServiceId {
     }
 }
 
-/// The identity of a service. Nodes do not agree on one beforehand: each draws an id, and learns
-/// any older one that it hears. So all end with the oldest, which names the service.
+/// The identity of a service. Nodes do not agree on an id beforehand: each generates its own, and
+/// adds any older id that it learns of. So all converge on the oldest id, which names the service.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(from = "Vec<ServiceId>")]
 pub struct Service(Vec<ServiceId>);
@@ -70,13 +70,13 @@ impl From<Vec<ServiceId>> for Service {
 }
 
 impl Service {
-    /// Its ids, the oldest first. There are none if the service is unknown.
+    /// The known ids, oldest first. Empty if the service is unknown.
     #[must_use]
     pub fn ids(&self) -> &[ServiceId] {
         &self.0
     }
 
-    /// The id that names it.
+    /// The oldest id, which names the service.
     #[must_use]
     pub fn name(&self) -> Option<ServiceId> {
         self.0.first().copied()
@@ -88,8 +88,8 @@ impl Service {
         self.0.iter().any(|id| other.0.contains(id))
     }
 
-    /// Adds the name that another store of the service has, if that is older. Returns whether it
-    /// did.
+    /// Adds the oldest id of `other`, which comes from another store of the same service, if it is
+    /// older than all known ids. Returns whether the id was added.
     pub fn learn(&mut self, other: &Self) -> bool {
         let older = other
             .name()
@@ -109,35 +109,34 @@ impl fmt::Display for Service {
     }
 }
 
-/// What a store is part of.
+/// The service and partition that a store belongs to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Origin {
-    /// Its service.
+    /// The store's service.
     pub service: Service,
-    /// Its partition.
+    /// The store's partition.
     pub partition: Partition,
     /// The number of the service's partitions.
     pub partitioning: Partitioning,
-    /// Set if its history came from a backup or from `serve`, and not through its cluster's log.
+    /// Set if the store's history came from a backup or from `serve`, not from its cluster's log.
     pub restored: Option<Restored>,
 }
 
 /// History that a store brings into a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Restored {
-    /// Stands for this history; see [`history_mark`]. The same only for stores with the
-    /// same items.
+    /// Identifies this history; see [`history_mark`]. Equal only for stores with the same items.
     pub epoch: Epoch,
     /// When the backup began, in Unix milliseconds; the same for all partitions of one backup.
     pub taken_at_ms: u64,
-    /// Whether the backup named its service. Those of earlier releases do not.
+    /// Whether the backup named its service. Backups of earlier releases do not.
     pub is_identified: bool,
 }
 
-/// Stands for the restored history of a partition, whichever it is; see [`history_mark`].
+/// The epoch that stands for any restored history of a partition; see [`history_mark`].
 pub const RESTORED_EPOCH: Epoch = Epoch(u128::from_be_bytes(*b"restored history"));
 
-/// What a counter says while it waits for restored history.
+/// The message that a counter reports while it waits for restored history.
 pub const NOT_RESTORED: &str = "not restored: it has nothing of the backup yet. Run headcount \
     restore for a counter of its partition, one counter at a time. If that is the only replica, \
     what was posted meanwhile is lost with its directory: post it again";
@@ -147,13 +146,13 @@ pub const NOT_RESTORED: &str = "not restored: it has nothing of the backup yet. 
 pub enum Mark {
     /// Committed by a store that has the history. It spreads only in snapshots, with that history.
     Held = 1,
-    /// Published to all queues. Whoever lacks the history then has a hole, so that its answers are
-    /// not exact, and it catches up.
+    /// Published to all queues. A counter without the history then has a hole, so its answers are
+    /// not exact and it starts to catch up.
     Required = 2,
 }
 
-/// A batch without items that positions record, in every release. It is the same whoever makes it,
-/// so it is never a fork.
+/// Builds a history mark: a batch without items that every release records in its position. The
+/// batch is identical on every node, so it is never a fork.
 #[must_use]
 pub fn history_mark(epoch: Epoch, mark: Mark) -> Batch {
     let id = BatchId {

@@ -17,9 +17,9 @@ use super::{GroupName, ItemHash};
 /// The maximum number of partitions of a cluster.
 pub const PARTITIONS_MAX: u16 = 1024;
 
-/// The most tenants whose hashes a thread remembers: a table of 16,384 slots, 650 kB.
+/// Capacity of the per-thread cache of tenant hashes: a table of 16,384 slots, 650 kB.
 const REMEMBERED_MAX: usize = 14_000;
-/// The longest name that is remembered, in bytes. Longer ones take memory beside the table.
+/// Maximum length of a cached name, in bytes. Long names take memory outside the table.
 const REMEMBERED_BYTES_MAX: usize = 64;
 
 thread_local! {
@@ -82,8 +82,8 @@ impl Partitioning {
         SmallVec::from_elem(0, usize::from(self.count))
     }
 
-    /// How the items of a tenant are divided. The name of any of its groups gives the same, so the
-    /// sightings of an id are in its partition.
+    /// How a tenant's items are divided. `tenant` may be the name of any of the tenant's groups,
+    /// with the same result, so an id and its sightings are in the same partition.
     #[must_use]
     pub fn of_tenant(self, tenant: &str) -> TenantPartitioning {
         let first = match self.count {
@@ -96,7 +96,7 @@ impl Partitioning {
         }
     }
 
-    /// The same for a tenant that is likely to come again.
+    /// Like [`Self::of_tenant`], but caches the tenant's hash.
     pub(crate) fn of_recent_tenant(self, group: &GroupName) -> TenantPartitioning {
         let tenant = group.tenant();
         let hash = TENANT_HASHES.with_borrow_mut(|hashes| {
@@ -118,12 +118,12 @@ impl Partitioning {
     }
 }
 
-/// How the items of one tenant are divided: each partition has a range of hashes. Which one has the
-/// least hashes depends on the tenant's name, so that tenants that share one id spread as well.
+/// How one tenant's items are divided: each partition owns a range of hashes. The assignment is
+/// rotated by the tenant's name, so that an id which many tenants use is spread too.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TenantPartitioning {
     count: u16,
-    /// The partition with the least hashes.
+    /// The partition that owns the lowest range of hashes.
     first: u16,
 }
 
@@ -134,8 +134,8 @@ impl TenantPartitioning {
         Partition((scaled(hash, self.count) + self.first) % self.count)
     }
 
-    /// All partitions in the order of their hashes, each with its least one. A partition has the
-    /// hashes from there to the next one's.
+    /// All partitions in hash order, each with the lowest hash of its range. A range ends where the
+    /// next begins.
     pub fn ranges(self) -> impl Iterator<Item = (Partition, ItemHash)> {
         (0..self.count).map(move |range| {
             let head = (u64::from(range) << 32).div_ceil(u64::from(self.count));
@@ -160,7 +160,7 @@ mod tests {
     use super::*;
     use crate::TenantName;
 
-    /// The most by which one of four partitions may differ from 1,000 of 4,000 items.
+    /// The allowed deviation from 1,000 items per partition, for 4,000 items in four partitions.
     const UNEVEN_MAX: u32 = 150;
 
     fn sizes(items: impl Iterator<Item = (String, String)>) -> [u32; 4] {
@@ -201,7 +201,7 @@ mod tests {
         }
     }
 
-    /// Where an item belongs never changes: it would count twice.
+    /// An item's partition must never change, or the item would count twice.
     #[test]
     fn items_stay_in_their_partitions() {
         let sixteen = Partitioning::new(16).expect("valid");

@@ -1,4 +1,4 @@
-//! How far a store is with removing erased tenants and stale readings from its files.
+//! The progress of a purge, which removes erased tenants and stale readings from a store's files.
 //!
 //! Invariant: a purge that does not run and has no problem has finished, or had nothing to do.
 
@@ -11,7 +11,7 @@ pub struct PurgeProgress {
     pub running: bool,
     /// About how many keys are still to be read, erased or not.
     pub keys_left: u64,
-    /// Why it ended before it was done.
+    /// Why the purge stopped early.
     pub problem: Option<String>,
     /// Whether a purge of readings has begun since the store was opened, and has not failed.
     #[serde(default)]
@@ -19,7 +19,7 @@ pub struct PurgeProgress {
 }
 
 impl PurgeProgress {
-    /// The state of a purge that did not begin, or is not known.
+    /// The state of a purge that could not start, or whose progress is unknown.
     #[must_use]
     pub fn failed(why: String) -> Self {
         Self {

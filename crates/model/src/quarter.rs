@@ -1,7 +1,7 @@
 //! A quarter-hour of UTC: the resolution at which the time of an event is kept.
 //!
-//! Invariant: the offset of every zone since 1980 is a whole number of quarter-hours, with few
-//! exceptions, so days and months of any zone are unions of these.
+//! Invariant: with few exceptions, every time zone's offset since 1980 is a whole number of
+//! quarter-hours, so local days and months consist of whole quarter-hours.
 
 use serde::{Deserialize, Serialize};
 
@@ -36,28 +36,28 @@ impl Quarter {
         Self(number.clamp(0, i64::from(Self::LAST.0)) as u32)
     }
 
-    /// The same for a Unix time in milliseconds.
+    /// Like [`Self::nearest`], for a Unix time in milliseconds.
     #[inline]
     #[must_use]
     pub fn of_ms(time_ms: u64) -> Self {
         Self::nearest((time_ms / 1_000).cast_signed())
     }
 
-    /// The Unix time at which it begins, in milliseconds.
+    /// The start of the quarter-hour, in Unix milliseconds.
     #[inline]
     #[must_use]
     pub fn start_ms(self) -> u64 {
         self.start_seconds().cast_unsigned() * 1_000
     }
 
-    /// Its number since the Unix epoch.
+    /// The number of quarter-hours since the Unix epoch.
     #[inline]
     #[must_use]
     pub fn number(self) -> u32 {
         self.0
     }
 
-    /// The Unix time at which it begins, in seconds.
+    /// The start of the quarter-hour, in Unix seconds.
     #[must_use]
     pub fn start_seconds(self) -> i64 {
         i64::from(self.0) * QUARTER_SECONDS

@@ -1,6 +1,6 @@
 //! A range of tenants, to list them.
 //!
-//! Invariant: the order is that of the bytes of the names.
+//! Invariant: tenants are ordered by the bytes of their names.
 
 use serde::{Deserialize, Serialize};
 
@@ -18,8 +18,8 @@ pub struct TenantRange {
 }
 
 impl TenantRange {
-    /// Whether the group `name` comes before the range, as all but ids do. Of ascending names,
-    /// this is true for the first ones.
+    /// Whether the group `name` sorts before the range, as every kind of group except ids does.
+    /// Suitable as the predicate of a binary search over sorted names.
     #[must_use]
     pub fn begins_after(&self, name: &str) -> bool {
         GroupKind::try_of(name) != Some(GroupKind::Ids)

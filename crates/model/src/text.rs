@@ -1,11 +1,12 @@
-//! Conventions for texts from and for other programs, and from settings.
+//! Text conventions for settings and for exchanging data: URLs, CSV and byte order marks.
 //!
 //! Invariant: each rule applies to the whole text, independent of its source. An ambiguous address
-//! is rejected: a wrong reading would take a part of the password for the host and show it.
+//! is rejected, because misparsing it could display part of the password as the host.
 
 use std::borrow::Cow;
 
-/// What begins a formula. Spreadsheets in East Asian locales also take the full-width forms.
+/// Characters that start a spreadsheet formula. East Asian locales also accept the full-width
+/// forms.
 const FORMULA_SIGNS: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
 
 /// The mark that some editors and programs write before UTF-8 text. It is not part of the text.
@@ -36,8 +37,8 @@ pub fn is_unambiguous(address: &str) -> bool {
     at_once && !behind.contains(['@', '#']) && is_percent_encoded(rest)
 }
 
-/// A user's text as a field of CSV on one line, which no spreadsheet computes. `csvField` of the
-/// dashboard's `csv.js` has the same rules.
+/// Escapes a user's text as a single-line CSV field that no spreadsheet evaluates as a formula.
+/// `csvField` in the dashboard's `csv.js` has the same rules.
 #[must_use]
 pub fn csv_field(text: &str) -> Cow<'_, str> {
     if text.contains(char::is_control) {

@@ -17,8 +17,8 @@ const VERSION: u8 = 1;
 const HEADER_BYTES: usize = 1 + 16;
 const ENTRY_BYTES: usize = 2 + 8;
 const CHECKSUM_BYTES: usize = 4;
-/// Upper limit for the length of a token's text, above that of a token with every partition. Longer
-/// text is rejected without decoding.
+/// Maximum length of a token's text; enough for a token with every partition. Longer text is
+/// rejected without decoding.
 const TEXT_BYTES_MAX: usize = 16 * 1024;
 
 /// The epoch of a request, and for each partition of its items the sequence of their batch.
@@ -55,7 +55,8 @@ impl From<Malformed> for TokenError {
     }
 }
 
-/// Calls `take` with `length` zeros, which need no allocation for a token with one partition.
+/// Calls `take` with a zeroed buffer of `length` bytes. For a token with one partition, the buffer
+/// is on the stack.
 fn with_room<T>(length: usize, take: impl FnOnce(&mut [u8]) -> T) -> T {
     let mut few = [0; 64];
     match few.get_mut(..length) {
@@ -138,7 +139,7 @@ impl Token {
         })
     }
 
-    /// The fewest tokens that together require what `tokens` do: one for each epoch.
+    /// Merges `tokens` into one token per epoch, with the same combined requirement.
     #[must_use]
     pub fn merged(tokens: impl IntoIterator<Item = Self>) -> Vec<Self> {
         let mut epochs = BTreeMap::<Epoch, BTreeMap<Partition, Sequence>>::new();

@@ -15,7 +15,7 @@ use super::Quarter;
 /// The maximum number of buckets of a period.
 pub const BUCKETS_MAX: usize = 10_000;
 
-/// The same for a period with cohorts, whose counts grow with the square.
+/// The maximum number of buckets with cohorts, where the number of counts grows quadratically.
 pub const COHORTS_MAX: usize = 100;
 
 /// Which ids a bucket counts.
@@ -24,10 +24,10 @@ pub const COHORTS_MAX: usize = 100;
 )]
 #[serde(rename_all = "lowercase")]
 pub enum Measure {
-    /// Those that were seen in it.
+    /// The ids that were seen in the bucket.
     #[default]
     Distinct,
-    /// Those whose earliest time ever is in it.
+    /// The ids whose earliest time ever is in the bucket.
     New,
 }
 
@@ -44,7 +44,7 @@ impl Measure {
             .find(|measure| measure.as_str() == name)
     }
 
-    /// What it counts, for users.
+    /// A description of the measure, for users.
     #[must_use]
     pub fn meaning(self) -> &'static str {
         match self {
@@ -53,7 +53,7 @@ impl Measure {
         }
     }
 
-    /// Its name in the API.
+    /// The name used in the API.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -63,23 +63,23 @@ impl Measure {
     }
 }
 
-/// Which counts the usage of distinct ids has.
+/// The layout of the counts in a usage query for distinct ids.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Shape {
-    /// One for each bucket.
+    /// One count per bucket.
     #[default]
     Plain,
-    /// One for each window of so many adjacent buckets. The total lacks the buckets before the one
-    /// with which the first window ends.
+    /// One count per sliding window of this many buckets. The total starts at the last bucket of
+    /// the first window.
     Rolling(NonZero<u16>),
-    /// For each bucket: of the ids that are new in it, those seen in it and in each later one. The
-    /// total is that of the new ids.
+    /// A retention table. The ids that are new in a bucket form a cohort, which is counted in that
+    /// bucket and in each later bucket. The total is the number of new ids.
     Cohorts,
 }
 
 impl Shape {
-    /// The number of buckets whose ids one count has.
+    /// The number of buckets that one count spans.
     #[must_use]
     pub fn window(self) -> usize {
         match self {
@@ -88,7 +88,7 @@ impl Shape {
         }
     }
 
-    /// Whether a measure of a period can have this shape.
+    /// Whether the shape is valid for `period` and `measure`.
     #[must_use]
     pub fn suits(self, period: &Period, measure: Measure) -> bool {
         match (self, measure) {
@@ -99,7 +99,7 @@ impl Shape {
         }
     }
 
-    /// The number of its counts for a period that it [suits](Self::suits).
+    /// The number of counts for a period that the shape [suits](Self::suits).
     #[must_use]
     pub fn counts(self, period: &Period) -> usize {
         match (self, period.buckets()) {
@@ -109,13 +109,13 @@ impl Shape {
     }
 }
 
-/// Adjacent buckets, by their boundaries. A bucket is empty if a zone has skipped its day.
+/// Adjacent buckets, given by their boundaries. A day that a time zone skipped is an empty bucket.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "Vec<Quarter>", into = "Vec<Quarter>")]
 pub struct Period(Arc<[Quarter]>);
 
 impl Period {
-    /// The buckets between `boundaries`; `None` if these descend anywhere, or there are not 1 to
+    /// The buckets between `boundaries`; `None` unless the boundaries are sorted and form 1 to
     /// [`BUCKETS_MAX`] buckets.
     #[must_use]
     pub fn new(boundaries: Vec<Quarter>) -> Option<Self> {
@@ -135,14 +135,14 @@ impl Period {
         self.0.len() - 1
     }
 
-    /// The number of boundaries that a quarter-hour has passed: 0 before the period, 1 in its first
-    /// bucket, and so on.
+    /// The number of boundaries at or before `quarter`: 0 before the period, 1 in the first bucket,
+    /// and so on.
     #[must_use]
     pub fn passed(&self, quarter: Quarter) -> usize {
         self.0.partition_point(|boundary| *boundary <= quarter)
     }
 
-    /// The quarter-hours of its buckets.
+    /// The quarter-hours that the period spans.
     #[must_use]
     pub fn quarters(&self) -> Range<Quarter> {
         self.0[0]..self.0[self.buckets()]
@@ -172,15 +172,15 @@ impl From<Period> for Vec<Quarter> {
     }
 }
 
-/// The ids of one tenant in a period.
+/// The id counts of one tenant in a period.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Usage {
-    /// Those of the whole period, each once.
+    /// The count for the whole period, with each id counted once.
     pub total: u64,
-    /// Those of each bucket, or the counts of another [`Shape`].
+    /// The count of each bucket, or the counts of another [`Shape`].
     pub buckets: Vec<u64>,
-    /// The number of sightings that this was derived from; for new ids, all of the store. Of two
-    /// replicas, the one with more of them knows more, even if it has fewer new ids in the period.
+    /// The number of sightings behind these counts; for new ids, all sightings in the store. The
+    /// replica with more sightings is more up to date, even if it has fewer new ids in the period.
     pub sightings: u64,
 }
 
@@ -191,7 +191,7 @@ impl Usage {
         Self::none_in(period, Shape::Plain)
     }
 
-    /// The same in any shape.
+    /// Like [`Self::none`], for any shape.
     #[must_use]
     pub fn none_in(period: &Period, shape: Shape) -> Self {
         Self {
@@ -201,7 +201,7 @@ impl Usage {
         }
     }
 
-    /// Adds the usage of other ids in the same period.
+    /// Adds the usage of a disjoint set of ids in the same period.
     pub fn add(&mut self, other: &Self) {
         self.total += other.total;
         self.sightings += other.sightings;

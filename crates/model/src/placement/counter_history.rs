@@ -1,7 +1,7 @@
-//! The counters of a cluster with several partitions, how they changed, and what each one holds.
+//! The membership history of a partitioned cluster, and the replicas that follow from it.
 //!
-//! Invariant: who has the same history derives the same replicas. A replica keeps its name as long
-//! as its counter holds the partition, and no later replica gets that name.
+//! Invariant: nodes with the same history derive the same replicas. A replica keeps its name as
+//! long as its counter holds the partition, and the name is never reused.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -11,9 +11,9 @@ use crate::{CounterName, FirstPlacement, Partitioning, Placement};
 /// A counter that joins a cluster after its founding, or leaves it. As text: `+c4` or `-c1`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CounterChange {
-    /// It joins.
+    /// The counter joins.
     Joins(CounterName),
-    /// It leaves.
+    /// The counter leaves.
     Leaves(CounterName),
 }
 
@@ -24,19 +24,19 @@ pub struct CounterHistory {
     changes: Vec<CounterChange>,
 }
 
-/// Who holds a partition, and who did before. Each counter has the number of the change since which
-/// it holds the partition; 0 is the founding.
+/// The current and former holders of a partition. Each counter is paired with the number of the
+/// change that gave it the partition; 0 is the founding of the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Holders {
-    /// Those that hold it.
+    /// The counters that hold the partition now.
     pub present: BTreeMap<CounterName, usize>,
-    /// Those that held it.
+    /// The counters that held the partition earlier.
     pub former: BTreeSet<(CounterName, usize)>,
 }
 
 impl CounterHistory {
-    /// Parses the text. Returns `None` if a name is invalid, a counter joins or is named twice, one
-    /// leaves that is not there, or none would be left.
+    /// Parses the text form. Returns `None` if a name is invalid, a member is added again, a
+    /// non-member leaves, or no counter would be left.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let mut history = Self::default();
@@ -67,7 +67,7 @@ impl CounterHistory {
         names.join(",")
     }
 
-    /// The changes since then, in order.
+    /// The changes since the founding, in order.
     #[must_use]
     pub fn changes(&self) -> &[CounterChange] {
         &self.changes
@@ -87,7 +87,7 @@ impl CounterHistory {
         earlier
     }
 
-    /// Whether it is the `earlier` one, perhaps with further changes.
+    /// Whether `earlier` is a prefix of this history, or equal to it.
     #[must_use]
     pub fn continues(&self, earlier: &Self) -> bool {
         self.founding == earlier.founding && self.changes.starts_with(&earlier.changes)
@@ -110,7 +110,7 @@ impl CounterHistory {
         counters
     }
 
-    /// Who holds each partition, if each should be on `replicas` counters.
+    /// The holders of each partition, for a replication factor of `replicas`.
     #[must_use]
     pub fn holders(
         &self,
@@ -168,7 +168,7 @@ impl fmt::Display for CounterChange {
 }
 
 impl CounterChange {
-    /// The change that leads back to the counters before this one.
+    /// The change that undoes this change.
     #[must_use]
     pub fn opposite(&self) -> Self {
         match self {

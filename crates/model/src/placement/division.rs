@@ -1,4 +1,4 @@
-//! How a cluster is divided: everything from which its nodes derive who holds what.
+//! How a cluster is divided: all inputs from which nodes derive the placement of partitions.
 //!
 //! Invariant: equal divisions have equal holders.
 
@@ -7,18 +7,18 @@ use crate::{CounterHistory, FirstPlacement, Holders, Partitioning};
 /// The partitions, replicas and counters of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Division {
-    /// How its items are partitioned.
+    /// How the items are partitioned.
     pub partitioning: Partitioning,
-    /// The number of counters that hold each partition, if there are as many.
+    /// The replication factor. With fewer counters, every counter holds every partition.
     pub replicas: usize,
-    /// Where the partitions lay at first.
+    /// The initial placement of the partitions.
     pub placement: FirstPlacement,
-    /// Its counters, and their changes.
+    /// The membership history.
     pub counters: CounterHistory,
 }
 
 impl Division {
-    /// Who holds each partition, and who did before.
+    /// The current and former holders of each partition.
     #[must_use]
     pub fn holders(&self) -> Vec<Holders> {
         let counters = &self.counters;

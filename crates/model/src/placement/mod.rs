@@ -1,9 +1,9 @@
 //! Placement: which counters hold which partitions.
 //!
-//! Invariant: every partition has as many different counters as it can have, and the counters hold
-//! the same number of partitions, or one more or less. A change moves little more than that
-//! requires. Keeping most replicas of a partition in place goes before balance, so a removal can
-//! leave a larger difference until the next change.
+//! Invariant: every partition has its replicas on distinct counters, as far as there are enough,
+//! and the counters' loads differ by at most one partition. A change moves little more than that
+//! requires. Keeping most replicas of a partition in place takes priority over balance, so a
+//! removal can leave a larger difference until the next change.
 
 pub(crate) mod counter_history;
 pub(crate) mod division;
@@ -14,11 +14,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::{CounterName, ItemHash, Partition, Partitioning};
 
-/// Where the partitions of a new cluster lie. Later changes balance them either way.
+/// The initial placement of a new cluster's partitions. Later changes rebalance either kind.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FirstPlacement {
-    /// All counters hold equally many, and share few with each other.
+    /// All counters hold equally many partitions, and any two counters have few in common.
     #[default]
     Balanced,
     /// Partition p is on counter p mod N and on the next ones, in the order of their names.
@@ -28,7 +28,7 @@ pub enum FirstPlacement {
 /// The counters that hold each partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Placement {
-    /// By partition.
+    /// Indexed by partition.
     replicas: Vec<BTreeSet<CounterName>>,
 }
 
@@ -63,11 +63,10 @@ impl Placement {
         }
     }
 
-    /// The placement over other counters, or with another number of replicas, that follows this
-    /// one.
+    /// Derives the next placement after a change of the counters or of the replication factor.
     ///
-    /// Which partitions move depends on hashes, so that counters share few partitions with each
-    /// other, and all take part when the partitions of one are copied.
+    /// Hashes decide which partitions move, so that any two counters have few partitions in common,
+    /// and all counters share the work of copying one counter's partitions.
     #[must_use]
     pub fn changed(&self, counters: &BTreeSet<CounterName>, replicas: usize) -> Self {
         let mut next = self.clone();
@@ -110,8 +109,8 @@ impl Placement {
             .sum()
     }
 
-    /// The different sets of counters that hold a partition. The fewer there are, the fewer
-    /// combinations of failures take a partition away (Cidon et al., "Copysets", USENIX ATC 2013).
+    /// The distinct replica sets. The fewer there are, the fewer combinations of failures make a
+    /// partition unavailable (Cidon et al., "Copysets", USENIX ATC 2013).
     #[must_use]
     pub fn sets(&self) -> BTreeSet<&BTreeSet<CounterName>> {
         self.replicas.iter().collect()
@@ -134,8 +133,8 @@ impl Placement {
         }
     }
 
-    /// Moves a partition from a counter with many to one with few, unless all differ by one at
-    /// most or none is [movable](Self::movable). Returns whether it did.
+    /// Moves one partition from a more loaded to a less loaded counter. Returns `false` if all
+    /// loads differ by at most one, or if no partition is [movable](Self::movable).
     fn even_out(
         &mut self,
         before: &Self,
@@ -157,9 +156,9 @@ impl Placement {
         false
     }
 
-    /// A partition that can move between two counters. One that was copied to `replaced_max`
-    /// counters since `before` is not copied to another one: a majority of its replicas would be
-    /// new at once.
+    /// Picks a partition that can move from `from` to `to`. A partition that has gained
+    /// `replaced_max` new replicas since `before` gets no more, or a majority of its replicas would
+    /// be new at once.
     fn movable(
         &self,
         before: &Self,
@@ -181,7 +180,7 @@ impl Placement {
     }
 }
 
-/// A number that is the same everywhere, and random for every pair.
+/// A deterministic pseudo-random tie-breaker for a pair of partition and counter.
 fn weight(partition: usize, counter: &CounterName) -> ItemHash {
     ItemHash::of_id(&format!("{partition} {counter}"))
 }
@@ -201,8 +200,8 @@ mod tests {
         check_after(placement, placement, counters, replicas);
     }
 
-    /// A counter has two partitions more than another only if each that it could hand over has a
-    /// new replica since `before`.
+    /// Checks that two loads differ by two only if every partition that could even them out already
+    /// has a new replica since `before`.
     fn check_after(
         placement: &Placement,
         before: &Placement,
@@ -255,7 +254,8 @@ mod tests {
         check_overlap(&before.changed(&names([1, 2, 4, 5]), 3), &before);
     }
 
-    /// Every node computes the placement from the changes, so a better result would move data.
+    /// Every node recomputes the placement from the history, so improving the algorithm would move
+    /// data.
     #[test]
     fn a_removal_may_leave_a_difference_of_two_until_the_next_change() {
         let mut counters = names(0..3);
@@ -272,7 +272,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever joins and leaves, all hold about equally much, and little moves.
+        /// After any joins and leaves, the loads are about equal, and few replicas move.
         #[test]
         fn changes_keep_the_balance_and_move_little(
             partitions in 1_u16..100,

@@ -1,16 +1,16 @@
-//! The digest of a set of epochs, by which two nodes compare epochs that neither of them sends.
+//! The digest of a set of epochs, which lets two nodes compare epochs without sending them.
 //!
 //! Invariant: a digest depends on the set alone, not on the order in which epochs were added and
 //! removed.
 //!
-//! It is the sum of the hashes of the elements (AdHash: Bellare and Micciancio, 1997), in 128 bits.
-//! That excludes accidents, not forgery: nodes trust each other.
+//! The digest is the 128-bit sum of the elements' hashes (AdHash: Bellare and Micciancio, 1997). It
+//! guards against accidental collisions, not forgery: nodes trust each other.
 
 use serde::{Deserialize, Serialize};
 
 use crate::{EpochKey, Requirement, Sequences};
 
-/// The digest of epochs with their sequences. The default is that of no epoch.
+/// The digest of epochs with their sequences. The default is the digest of the empty set.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EpochsDigest {
     epochs: u64,

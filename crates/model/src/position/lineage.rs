@@ -1,26 +1,29 @@
 //! How two histories relate: whether one contains the other, or they have forked.
 //!
-//! Invariant: pure. It compares batches, not their content, so it holds for every kind of data.
+//! Invariant: the comparison is pure. It looks at which batches were applied, not at their content,
+//! so it works for every kind of data.
 
 use super::{EpochPosition, Position};
 use crate::{Epoch, Mark, RESTORED_EPOCH, history_mark};
 
-/// What the history of a restored store is to that of a live one.
+/// How a restored store's history relates to a live store's history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lineage {
-    /// The live history contains it.
+    /// The live history contains the restored history.
     Ancestor,
-    /// They have no batch in common.
+    /// The histories have no batch in common.
     Unrelated,
-    /// The live store was restored from an earlier backup of it, and it was not restored since.
-    /// They have forked if the live store has taken a post, which only its content shows.
+    /// The live store was restored from an earlier backup of the same history, and that history
+    /// went through no restore between the two backups. The histories have forked if the live store
+    /// has accepted a post, which only its content shows.
     LaterBackup,
-    /// It continues a common history with batches that the live one lacks.
+    /// The restored history continues a common history with batches that the live store lacks.
     Fork,
 }
 
 impl Lineage {
-    /// The `live` store must have applied its queue, or its own past looks like a fork.
+    /// Compares two positions. The `live` store must have drained its queue, or its own past looks
+    /// like a fork.
     #[must_use]
     pub fn of(restored: &Position, live: &Position) -> Self {
         let is_shared = |(partition, epoch, _)| restored.get(partition, epoch).is_some();

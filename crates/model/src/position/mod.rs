@@ -55,17 +55,17 @@ impl EpochPosition {
 /// An epoch in a partition.
 pub type EpochKey = (Partition, Epoch);
 
-/// The number of changed epochs of a position, at least, before they are settled.
+/// Minimum size of `Position::changed` before its epochs are moved to the settled array.
 const CHANGED_MIN: usize = 256;
 
-/// The applied sequences of each partition and epoch. Epochs are never removed, because nobody can
-/// know that an epoch has ended. One without holes takes 32 bytes, which copies share.
+/// The applied sequences of each partition and epoch. Epochs are never removed, because no node can
+/// know that an epoch has ended. An epoch without holes takes 32 bytes, shared between clones.
 #[derive(Debug, Clone, Default)]
 pub struct Position {
     settled: SettledEpochs,
-    /// The epochs with holes, and those that changed since they were settled: their whole parts.
+    /// The epochs that have holes or changed recently. An entry overrides its epoch in `settled`.
     changed: BTreeMap<EpochKey, EpochPosition>,
-    /// The number of changed epochs with which the next ones are settled.
+    /// The size of `changed` that triggers the next move to `settled`.
     changed_max: usize,
 }
 
@@ -90,11 +90,11 @@ impl Position {
         *self.part((partition, epoch)) = part;
     }
 
-    /// The part of one epoch, to be changed.
+    /// Mutable access to one epoch, which is copied into `changed` if necessary.
     fn part(&mut self, key: EpochKey) -> &mut EpochPosition {
         if self.changed.len() >= self.changed_max.max(CHANGED_MIN) {
             self.settled.take_from(&mut self.changed);
-            // Each time all settled epochs are copied, so the more there are, the rarer it is.
+            // Settling copies the whole array, so do it less often as the array grows.
             self.changed_max = 2 * self.changed.len() + self.settled.len() / 16;
         }
         let settled = &self.settled;
@@ -114,8 +114,8 @@ impl Position {
         kept
     }
 
-    /// Adds everything that `other` contains. Of two last checksums, the one of the greater
-    /// sequence is kept.
+    /// Adds everything that `other` contains. Each epoch keeps the checksum of its greatest
+    /// sequence.
     pub fn union_with(&mut self, other: &Self) {
         for (partition, epoch, theirs) in other.iter() {
             let ours = self.get(partition, epoch);
@@ -191,7 +191,7 @@ impl Position {
         requirement
     }
 
-    /// The parts of the epochs with holes.
+    /// The applied sequences of the epochs that have holes.
     #[must_use]
     pub fn with_holes(&self) -> Requirement {
         let mut held = Requirement::default();
@@ -302,9 +302,9 @@ mod tests {
     }
 
     proptest! {
-        /// Independent of the order of batches, including the least and greatest sequences, a
-        /// position contains exactly the recorded ones, and equals the union of two positions with
-        /// a part of them each.
+        /// In any order of batches, including the least and greatest sequences, a position contains
+        /// exactly the recorded batches. Splitting the batches between two positions and taking the
+        /// union gives the same result.
         #[test]
         fn positions_know_what_came_at_both_ends(
             came in prop::collection::vec(

@@ -1,6 +1,6 @@
 //! A requirement: the batches that an answer must include, or that it does include.
 //!
-//! Invariant: its epochs ascend, and none occurs twice.
+//! Invariant: the epochs are sorted and unique.
 
 use smallvec::SmallVec;
 
@@ -28,7 +28,7 @@ impl Requirement {
 
     /// Adds every sequence of `sequences`.
     pub fn add_all(&mut self, partition: Partition, epoch: Epoch, sequences: &Sequences) {
-        // Long lists are made in ascending order.
+        // Fast path: long lists are built in ascending order.
         if self
             .epochs
             .last()
@@ -51,7 +51,8 @@ impl Requirement {
 
     /// Adds everything that `other` contains.
     pub fn union_with(&mut self, other: &Self) {
-        // A merge copies all epochs. So does, at worst, each insertion of a new one.
+        // A merge copies all epochs once, while each insertion may shift all of them. So insert
+        // only if few epochs are new.
         let is_inserted = |(of, _): &&((Partition, Epoch), Sequences)| {
             self.find(of.0, of.1).is_err_and(|at| at < self.len())
         };
@@ -108,7 +109,7 @@ impl Requirement {
             .map(|((partition, epoch), sequences)| (*partition, *epoch, sequences))
     }
 
-    /// The greatest of its epochs.
+    /// The last epoch in sort order.
     #[must_use]
     pub fn last_epoch(&self) -> Option<(Partition, Epoch)> {
         self.epochs.last().map(|(of, _)| *of)
@@ -120,8 +121,8 @@ impl Requirement {
         self.epochs.len()
     }
 
-    /// Returns the epochs of which `other` does not contain everything, each with all its
-    /// sequences.
+    /// Returns the epochs that `other` does not fully contain. Unlike [`Self::minus`], keeps all
+    /// sequences of these epochs.
     #[must_use]
     pub fn beyond(&self, other: &Self) -> Self {
         let has_more = |((partition, epoch), sequences): &&((Partition, Epoch), Sequences)| {

@@ -1,6 +1,6 @@
-//! The epochs of a position that have no holes and do not change at present: a sorted array.
+//! A compact sorted array of a position's epochs that have no holes and have not changed recently.
 //!
-//! Invariant: copies share the array, which is never changed. Its keys ascend.
+//! Invariant: the array is sorted by key, immutable, and shared between clones.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,15 +8,14 @@ use std::sync::Arc;
 use super::{EpochKey, EpochPosition};
 use crate::{Epoch, Partition, Sequence, Sequences};
 
-/// Epochs with their sequences from 1 on. Cheap to clone.
+/// Epochs whose sequences are contiguous from 1. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct SettledEpochs(Arc<Vec<SettledEpoch>>);
 
 /// One epoch, in 32 bytes.
 #[derive(Debug, Clone, Copy)]
 struct SettledEpoch {
-    /// The epoch in big-endian, whose order is that of the number. An `u128` would be aligned to 16
-    /// bytes.
+    /// Big-endian, so that byte order is numeric order. A `u128` would need 16-byte alignment.
     epoch: [u8; 16],
     last: Sequence,
     last_checksum: u32,
@@ -52,7 +51,8 @@ impl SettledEpochs {
         self.0.iter().map(|epoch| (epoch.key(), epoch.part()))
     }
 
-    /// Moves the epochs without holes out of `changed`, and drops those that `changed` keeps.
+    /// Moves the epochs without holes from `changed` into the array. Epochs with holes stay in
+    /// `changed`, and are removed from the array.
     pub(crate) fn take_from(&mut self, changed: &mut BTreeMap<EpochKey, EpochPosition>) {
         let mut merged = Vec::with_capacity(self.0.len() + changed.len());
         let mut before = self.0.iter().peekable();

@@ -16,7 +16,7 @@ use crate::Decimal;
 
 const MASK: u128 = (1 << 96) - 1;
 
-/// See the module documentation. The digest of no entries is 0.
+/// The sum of the hashes of list entries, modulo 2^96. The digest of no entries is 0.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Decimal", into = "Decimal")]
 pub struct Digest(u128);
@@ -104,7 +104,7 @@ impl EntryHasher {
         self.text.push('\0');
     }
 
-    /// The digest of the started entry in the meter in which it has `value`.
+    /// The digest of the current entry, for a meter in which the entry has `value`.
     #[must_use]
     pub fn digest(&mut self, value: Decimal) -> Digest {
         self.text.truncate(self.shared_bytes);

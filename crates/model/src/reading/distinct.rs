@@ -1,9 +1,9 @@
-//! The values behind a distinct count. Readings are partitioned by id, so partitions share values,
-//! and must exchange sets instead of counts.
+//! The value sets behind a distinct count. Readings are partitioned by id, so one value can occur
+//! in several partitions, which must therefore return sets instead of counts.
 //!
-//! Invariant: a set is sorted. It has each pair of value and bucket once for each group of the page
-//! in which the pair occurs, or else once without a group. So a page with one group needs no more
-//! members than the tenant has pairs.
+//! Invariant: a set is sorted. A (value, bucket) pair has one member for each group of the page in
+//! which it occurs, or a single member without a group if it occurs in none. So a page with one
+//! group needs no more members than the tenant has pairs.
 //!
 //! A member is a `u128`: the value's hash (96 bits), the bucket (16), and the group's index in the
 //! page (16). In JSON a set is the base64 of its members, big-endian.
@@ -15,16 +15,17 @@ use data_encoding::BASE64_NOPAD;
 
 use crate::ItemHash;
 
-/// The most pairs of value and bucket that a tenant may have in one read: 32 MiB of members.
+/// Maximum number of (value, bucket) pairs of a tenant in one read: 32 MiB of members.
 pub const DISTINCT_PAIRS_MAX: usize = 2_100_000;
-/// The most members of a page that is small enough to need no permit for its memory.
+/// A page with at most this many members needs no memory permit.
 pub const DISTINCT_PAIRS_SMALL: usize = 1 << 13;
-/// The most members to add at once. A set may exceed its limit by that many before it is checked.
+/// Maximum number of members added at once. A set may exceed its limit by this many before the
+/// limit is checked.
 pub(crate) const DISTINCT_BATCH_MAX: usize = 1 << 18;
 
 const NO_GROUP: u16 = u16::MAX;
 const MEMBER_BYTES: usize = size_of::<u128>();
-/// The members that are converted to text at once. A multiple of 3 needs no padding.
+/// Number of members per base64 chunk. A multiple of 3 needs no padding.
 const TEXT_MEMBERS: usize = 3 << 8;
 
 /// An occurrence of a value in a bucket, and perhaps in a group.
@@ -46,7 +47,7 @@ impl Member {
         Self(self.pair() << 16 | u128::from(group.map_or(NO_GROUP, |index| index as u16)))
     }
 
-    /// The same in the group that `new_index` maps its group to.
+    /// Returns the member with its group index mapped through `new_index`.
     #[inline]
     pub(crate) fn regrouped(self, new_index: impl Fn(usize) -> Option<usize>) -> Self {
         self.in_group(self.group().and_then(new_index))
@@ -71,12 +72,12 @@ impl Member {
     }
 }
 
-/// See the module documentation. It is cheap to clone.
+/// A sorted set of [`Member`]s; cheap to clone.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ValueSet(Arc<Vec<Member>>);
 
-/// A large set reserves its greatest size at once. Untouched pages cost nothing, and glibc returns
-/// a block above 32 MiB to the system, whereas each thread's arena would keep the smaller ones.
+/// A large set reserves its maximum size up front. Untouched pages cost nothing, and glibc returns
+/// a freed block above 32 MiB to the system, whereas each thread's arena would keep smaller blocks.
 fn capacity_for(members: usize) -> usize {
     match members {
         ..=DISTINCT_BATCH_MAX => members,
@@ -91,13 +92,13 @@ fn remove_redundant(members: &mut Vec<Member>) {
 }
 
 impl ValueSet {
-    /// Its members, ascending.
+    /// The members, ascending.
     #[must_use]
     pub fn members(&self) -> &[Member] {
         &self.0
     }
 
-    /// Whether it has no members.
+    /// Whether the set is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -125,7 +126,7 @@ impl ValueSet {
     }
 
     /// How many of the first `groups` groups fit into `members_max`; `None` if the pairs alone do
-    /// not fit. The first group always fits with them.
+    /// not fit. The first group needs no extra members, so it fits whenever the pairs do.
     pub(crate) fn groups_within(&self, groups: usize, members_max: usize) -> Option<usize> {
         if self.0.len() <= members_max {
             return Some(groups);
@@ -141,13 +142,14 @@ impl ValueSet {
         Some(extra_members.into_iter().take_while(fits).count())
     }
 
-    /// Whether all members are within so many buckets and groups.
+    /// Whether every member's indexes are below `buckets` and `groups`.
     #[must_use]
     pub fn is_within(&self, buckets: usize, groups: usize) -> bool {
         (self.0.iter()).all(|member| member.bucket() < buckets && member.group() < Some(groups))
     }
 
-    /// For each group and then for the tenant: the number of values in each bucket, and in total.
+    /// The distinct counts, as a table. It has a row per group and a last row for the tenant, and a
+    /// column per bucket and a last column for the total.
     pub(crate) fn counts(&self, buckets: usize, groups: usize) -> Vec<Vec<i64>> {
         let (mut counts, mut last) = (
             vec![vec![0; buckets + 1]; groups + 1],
@@ -165,7 +167,7 @@ impl ValueSet {
         counts
     }
 
-    /// Reads what [`fmt::Display`] wrote.
+    /// Parses the output of [`fmt::Display`].
     pub(crate) fn read(text: &str) -> Option<Self> {
         let mut members = Vec::with_capacity(capacity_for(
             BASE64_NOPAD.decode_len(text.len()).ok()? / MEMBER_BYTES,

@@ -1,8 +1,8 @@
-//! The list of the readings behind a total: what is asked, and its pages.
+//! Queries and pages for listing the readings behind a total.
 //!
 //! Invariant: entries are ordered by time, then by the hash of their id, then by their first meter.
-//! That order needs no state, so it is the same on every replica. A page of several partitions ends
-//! where the first of their pages ends.
+//! That order needs no state, so it is the same on every replica. A merged page ends at the
+//! earliest end of the partitions' pages.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,9 +14,9 @@ use serde::{Deserialize, Serialize};
 use super::Version;
 use crate::{ItemHash, TenantName};
 
-/// The most entries of a page.
+/// Maximum number of entries in a page.
 pub const ENTRIES_MAX: usize = 10_000;
-/// The bytes of ids and versions after which a page ends.
+/// A page ends once its ids and versions reach this many bytes.
 pub const ENTRIES_BYTES_MAX: usize = 4 << 20;
 
 /// The direction of a list.
@@ -31,7 +31,7 @@ pub enum Order {
 }
 
 impl Order {
-    /// Turns an ascending comparison into one of this order.
+    /// Reverses an ascending comparison if the order is descending.
     #[inline]
     #[must_use]
     pub fn of(self, ascending: Ordering) -> Ordering {
@@ -42,19 +42,19 @@ impl Order {
     }
 }
 
-/// A version that counts, with only the values that count.
+/// A list entry: a version of a reading, reduced to the meters in which it counts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// The hash of its id.
+    /// The hash of the reading's id.
     pub hash: ItemHash,
-    /// Its id, if the store has the text.
+    /// The reading's id, if the store has its text.
     pub id: Option<Box<str>>,
     /// The version.
     pub version: Version,
 }
 
 impl Entry {
-    /// Its place in a list.
+    /// The entry's sort key.
     #[must_use]
     pub fn key(&self) -> EntryKey {
         EntryKey {
@@ -64,26 +64,26 @@ impl Entry {
         }
     }
 
-    /// What it adds to [`ListOf::bytes_max`].
+    /// The size that counts towards [`ListOf::bytes_max`].
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.version.as_str().len() + self.id.as_deref().map_or(0, str::len)
     }
 }
 
-/// A place in a list.
+/// The sort key of a list entry, also used as a cursor.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EntryKey {
     /// Unix time, in milliseconds.
     pub time_ms: u64,
     /// The hash of the id.
     pub hash: ItemHash,
-    /// The first meter of an entry; `None` is after all entries of that id at that time.
+    /// The entry's first meter. `None` sorts after all entries with the same id and time.
     pub meter: Option<String>,
 }
 
 impl EntryKey {
-    /// Which of two comes first in a list.
+    /// Compares two keys in list order.
     #[must_use]
     pub fn compare(&self, other: &Self, order: Order) -> Ordering {
         let of_ids = order.of((self.time_ms, self.hash).cmp(&(other.time_ms, other.hash)));
@@ -92,8 +92,8 @@ impl EntryKey {
             .then_with(|| order.of(self.meter.cmp(&other.meter)))
     }
 
-    /// As text for a URL: the order (u8), the time (u64, big-endian), the hash and the meter, in
-    /// base64url.
+    /// Encodes the key as a URL-safe cursor: the order (u8), the time (u64, big-endian), the hash
+    /// and the meter, in base64url.
     #[must_use]
     pub fn cursor(&self, order: Order) -> String {
         let meter = self.meter.as_deref().unwrap_or_default().as_bytes();
@@ -101,7 +101,7 @@ impl EntryKey {
         BASE64URL_NOPAD.encode(&[&[order as u8][..], &time, &self.hash.0, meter].concat())
     }
 
-    /// Reads what [`Self::cursor`] returned for the same order.
+    /// Decodes a [cursor](Self::cursor); `None` if it is malformed or was made for the other order.
     #[must_use]
     pub fn of_cursor(cursor: &str, order: Order) -> Option<Self> {
         let bytes = BASE64URL_NOPAD.decode(cursor.as_bytes()).ok()?;
@@ -116,30 +116,30 @@ impl EntryKey {
     }
 }
 
-/// Asks for a page of a tenant's readings.
+/// A query for a page of a tenant's readings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListOf {
     /// The tenant.
     pub tenant: TenantName,
     /// The period, in Unix milliseconds.
     pub times_ms: Range<u64>,
-    /// The meters whose values are listed; all if it is empty.
+    /// The meters whose values are listed. An empty set selects all meters.
     pub meters: BTreeSet<String>,
-    /// By name, what a reading's dimension must be one of. A missing one is empty.
+    /// The allowed values of each filtered dimension. A missing dimension matches the empty string.
     pub filter: BTreeMap<String, BTreeSet<String>>,
     /// The direction.
     pub order: Order,
-    /// The end of the page before.
+    /// The end of the previous page.
     pub after: Option<EntryKey>,
-    /// The most entries.
+    /// Maximum number of entries.
     pub limit: usize,
-    /// The bytes after which the page ends. It has at least one entry.
+    /// The page ends after this many bytes, but not before its first entry.
     pub bytes_max: usize,
 }
 
 impl ListOf {
-    /// What to ask each of so many partitions. Ids are spread evenly, so with four standard
-    /// deviations to spare, hardly any page is short.
+    /// The query to send to each of `partitions` partitions. Ids are spread evenly, so with a
+    /// margin of four standard deviations the merged page is rarely short.
     #[must_use]
     pub fn for_each_of(&self, partitions: usize) -> Self {
         let mean = self.limit.div_ceil(partitions);
@@ -156,18 +156,18 @@ impl ListOf {
 pub struct EntryPage {
     /// The entries, in order.
     pub entries: Vec<Entry>,
-    /// How far it has looked; `None` on the last page.
+    /// The key up to which the page is complete; `None` on the last page.
     pub end: Option<EntryKey>,
 }
 
 impl EntryPage {
-    /// Whether it is the page of a tenant without readings.
+    /// Whether the page is empty and no page follows.
     #[must_use]
     pub fn is_blank(&self) -> bool {
         self.entries.is_empty() && self.end.is_none()
     }
 
-    /// One page from those of the partitions.
+    /// Merges the pages of several partitions.
     #[must_use]
     pub fn merge(mut pages: Vec<Self>, order: Order) -> Self {
         if pages.len() == 1 {
@@ -188,7 +188,7 @@ impl EntryPage {
         }
     }
 
-    /// Ends it after so many entries.
+    /// Ends the page after `limit` entries.
     pub fn truncate(&mut self, limit: usize) {
         if self.entries.len() > limit {
             self.entries.truncate(limit);

@@ -1,6 +1,6 @@
-//! What is asked of a meter: the measure, the tenants, the buckets and the page.
+//! Meter queries: the measure, the tenants, the buckets and the paging.
 //!
-//! Invariant: a page has at least one tenant and one group, whatever its limits.
+//! Invariant: whatever limits are requested, a page has room for at least one tenant and one group.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,40 +10,42 @@ use strum::VariantArray;
 
 use crate::{DISTINCT_PAIRS_MAX, Decimal, Digest, Period, TenantName};
 
-/// The most buckets of all tenants and groups of a page, unless it has only one of each.
+/// Maximum number of buckets over all tenants and groups of a page, unless the page has only one
+/// tenant and one group.
 pub const METER_CELLS_MAX: usize = 100_000;
-/// The most groups of a page.
+/// Maximum number of groups in a page.
 pub const METER_GROUPS_MAX: usize = 10_000;
-/// The most names of meters and dimensions that one partition lists for a tenant.
+/// Maximum number of meter and dimension names that one partition lists for a tenant.
 pub const METER_NAMES_MAX: usize = 100_000;
 
-/// What a bucket says of its values.
+/// How the values in a bucket are aggregated.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, VariantArray)]
 #[serde(rename_all = "lowercase")]
 pub enum Aggregate {
-    /// Their sum.
+    /// The sum of the values.
     #[default]
     Sum,
-    /// Their number.
+    /// The number of values.
     Count,
-    /// The greatest.
+    /// The greatest value.
     Max,
-    /// That with the latest time; of several, the greatest.
+    /// The value with the latest time. The greatest value wins a tie.
     Latest,
     /// The number of different values of a dimension: see [`PageOf::distinct`].
     Distinct,
-    /// The [`Digest`] of their entries.
+    /// The [`Digest`] of the list entries.
     Digest,
 }
 
-/// The value of a bucket, after its Unix time in milliseconds if that decides, or else 0.
+/// The aggregate of a bucket, as `(time, value)`. The time is in Unix milliseconds for
+/// [`Aggregate::Latest`], and 0 otherwise.
 pub type Cell = Option<(u64, Decimal)>;
 
 impl Aggregate {
-    /// All of them.
+    /// All aggregates.
     pub const ALL: &[Self] = Self::VARIANTS;
 
-    /// Its name in the API.
+    /// The name used in the API.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -56,19 +58,19 @@ impl Aggregate {
         }
     }
 
-    /// Whether it adds values, rather than choosing one.
+    /// Whether the aggregate adds values, rather than choosing one.
     #[must_use]
     pub fn adds(self) -> bool {
         matches!(self, Self::Sum | Self::Count | Self::Digest)
     }
 
-    /// Whether it is computed from hashes, which counters of release 0.5 cannot do.
+    /// Whether the aggregate is computed from hashes, which counters of release 0.5 cannot do.
     #[must_use]
     pub fn is_hashed(self) -> bool {
         matches!(self, Self::Distinct | Self::Digest)
     }
 
-    /// The cell of the values of two cells.
+    /// Merges two cells.
     #[inline]
     #[must_use]
     pub fn of_both(self, one: Cell, other: Cell) -> Cell {
@@ -81,8 +83,8 @@ impl Aggregate {
         }
     }
 
-    /// The value of some cells together. Nothing has no greatest or latest value. Distinct
-    /// counts do not add up, so their total is a last cell after those of the buckets.
+    /// The total of `cells`; `None` for the maximum or the latest of no values. Distinct counts do
+    /// not add up, so their total is taken from an extra cell after the buckets.
     #[must_use]
     pub fn value(self, cells: &[Cell]) -> Option<Decimal> {
         if self == Self::Distinct {
@@ -102,18 +104,18 @@ impl Aggregate {
     }
 }
 
-/// Some tenants that are adjacent by name.
+/// A range of tenants that is contiguous in name order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TenantSpan {
-    /// This one.
+    /// A single tenant.
     One(TenantName),
-    /// All whose names begin so.
+    /// All tenants whose names start with this prefix.
     Prefix(String),
 }
 
 impl TenantSpan {
-    /// Whether it has the tenant with this name.
+    /// Whether the span contains the tenant `name`.
     #[must_use]
     pub fn has(&self, name: &str) -> bool {
         match self {
@@ -122,7 +124,7 @@ impl TenantSpan {
         }
     }
 
-    /// A name that none of its tenants precedes.
+    /// An inclusive lower bound of the span's names.
     #[must_use]
     pub fn start(&self) -> &str {
         match self {
@@ -132,15 +134,16 @@ impl TenantSpan {
     }
 }
 
-/// The dimensions of a group, in the order of `by`. A missing one is empty, so it sorts first.
+/// A group's dimension values, in the order of [`PageOf::by`]. A missing dimension is the empty
+/// string, so it sorts first.
 pub type GroupKey = Vec<String>;
 
-/// Where a page ends: after a group of a tenant, or else after all of the tenant.
+/// Where a page ends: after one of a tenant's groups, or after the whole tenant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PageEnd {
     /// The last tenant.
     pub tenant: TenantName,
-    /// Its last group, if more follow.
+    /// The last group on the page, if the tenant has more groups.
     pub group: Option<GroupKey>,
 }
 
@@ -159,7 +162,8 @@ impl PageEnd {
         (&self.tenant, self.group.is_none(), &self.group)
     }
 
-    /// As text for a URL: tenant and dimensions with zero bytes between them, in base64url.
+    /// Encodes a URL-safe cursor: the tenant and the dimensions, separated by zero bytes, in
+    /// base64url.
     #[must_use]
     pub fn cursor(&self) -> String {
         let texts = self.group.iter().flatten().flat_map(|text| ["\0", text]);
@@ -167,7 +171,7 @@ impl PageEnd {
             .encode(String::from_iter([self.tenant.as_str()].into_iter().chain(texts)).as_bytes())
     }
 
-    /// Reads what [`Self::cursor`] returned.
+    /// Decodes a [cursor](Self::cursor).
     #[must_use]
     pub fn of_cursor(cursor: &str) -> Option<Self> {
         let text = String::from_utf8(BASE64URL_NOPAD.decode(cursor.as_bytes()).ok()?).ok()?;
@@ -179,44 +183,45 @@ impl PageEnd {
     }
 }
 
-/// What a distinct count counts.
+/// The parameters of a distinct count.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DistinctOf {
     /// The name of the dimension.
     pub name: String,
-    /// The most [members](crate::ValueSet) in the page of one partition.
+    /// Maximum number of [members](crate::ValueSet) in one partition's page.
     pub members_max: usize,
 }
 
-/// Asks for a page of the tenants that have a meter, with their buckets and groups.
+/// A query for a page of the tenants that have a meter, with their buckets and groups.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PageOf {
     /// The tenants: ascending, each once.
     pub tenants: Vec<TenantSpan>,
     /// The meter.
     pub meter: String,
-    /// What a bucket says.
+    /// How the values in each bucket are aggregated.
     pub aggregate: Aggregate,
     /// Present for [`Aggregate::Distinct`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub distinct: Option<DistinctOf>,
     /// The buckets.
     pub period: Period,
-    /// Their boundaries in Unix milliseconds if any is not on a quarter-hour; otherwise empty.
+    /// The bucket boundaries in Unix milliseconds if any is not on a quarter-hour; otherwise empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub instants_ms: Vec<u64>,
-    /// The names of the dimensions of groups.
+    /// The names of the dimensions to group by.
     pub by: Vec<String>,
-    /// By name, what a reading's dimension must be one of. A missing one is empty.
+    /// The allowed values of each filtered dimension. A missing dimension matches the empty string.
     pub filter: BTreeMap<String, BTreeSet<String>>,
-    /// The end of the page before.
+    /// The end of the previous page.
     pub after: Option<PageEnd>,
-    /// The most tenants and groups, before [`Self::limits`].
+    /// The requested maximum numbers of tenants and groups. [`Self::limits()`] clamps them.
     pub limits: (usize, usize),
 }
 
 impl PageOf {
-    /// The most [members](crate::ValueSet) in the page of one partition; 0 for other measures.
+    /// Maximum number of [members](crate::ValueSet) in one partition's page; 0 unless the query is
+    /// a distinct count.
     #[must_use]
     pub fn members_max(&self) -> usize {
         self.distinct
@@ -235,14 +240,14 @@ impl PageOf {
         }
     }
 
-    /// A name that no tenant of the page in `span` precedes.
+    /// An inclusive lower bound of the page's tenant names within `span`.
     #[must_use]
     pub fn start_in<'a>(&'a self, span: &'a TenantSpan) -> &'a str {
         span.start()
             .max(self.after.as_ref().map_or("", |end| end.tenant.as_str()))
     }
 
-    /// The most tenants and the most groups of the page: at least one, and within
+    /// The effective maximum numbers of tenants and groups: at least one of each, and within
     /// [`METER_CELLS_MAX`].
     #[must_use]
     pub fn limits(&self) -> (usize, usize) {

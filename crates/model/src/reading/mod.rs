@@ -1,12 +1,13 @@
-//! A version of a reading: what one post says of an id (docs/adr/0028-readings.md).
+//! A version of a reading: the data that one post reports for an id (docs/adr/0028-readings.md).
 //!
-//! Invariant: a version has one text, without a zero byte, and versions are totally ordered: a
-//! void, then the greatest revision, the earliest time, the least values, the least dimensions.
+//! Invariant: a version has one canonical text, without a zero byte, and versions are totally
+//! ordered. A void sorts first; other versions sort by descending revision, then by ascending time,
+//! values and dimensions.
 //!
-//! The text is `meters/names/dimensions/revision,time,values`, and empty for a void. Meters, names
-//! of dimensions and values have commas between them, and ascend by name. Each dimension follows a
-//! character whose number is its length in bytes. The time is in Unix milliseconds. The part before
-//! the last slash is its [`Labels`], which many readings share.
+//! The text is `meters/names/dimensions/revision,time,values`, and empty for a void. Meters,
+//! dimension names and values are comma-separated and sorted by name. Each dimension's text is
+//! prefixed by a character whose code point is the length in bytes. The time is in Unix
+//! milliseconds. The part before the last slash is the [`Labels`], which many readings share.
 
 pub(crate) mod digest;
 pub(crate) mod distinct;
@@ -25,45 +26,45 @@ use thiserror::Error;
 
 use crate::{Decimal, Quarter};
 
-/// The most values of a reading.
+/// Maximum number of values in a reading.
 pub const VALUES_MAX: usize = 16;
-/// The most dimensions of a reading.
+/// Maximum number of dimensions in a reading.
 pub const DIMENSIONS_MAX: usize = 8;
-/// The most bytes of the name of a meter or a dimension.
+/// Maximum length of a meter's or a dimension's name, in bytes.
 pub const METER_NAME_BYTES_MAX: usize = 64;
-/// The most bytes of a dimension.
+/// Maximum length of a dimension's text, in bytes.
 pub const DIMENSION_BYTES_MAX: usize = 512;
 /// The greatest revision.
 pub const REVISION_MAX: u64 = i64::MAX as u64;
-/// More than the bytes of any version's text.
+/// An upper bound on the length of a version's text, in bytes.
 pub const VERSION_BYTES_MAX: usize = 6_400;
 
 /// The limits of release 0.4: the bytes of a dimension, and the digits of a value.
 const FORMER_DIMENSION_BYTES_MAX: usize = 128;
 const FORMER_VALUE_DIGITS: u32 = 16;
 
-/// Why a part of a reading is not valid. The messages continue its name.
+/// Why a part of a reading is not valid. Each message is worded to follow the part's name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum ReadingError {
-    /// The name of a meter or a dimension.
+    /// The name of a meter or a dimension is invalid.
     #[error(
         "must have a name of 1 to {METER_NAME_BYTES_MAX} bytes, without control characters and \
          any of ,:/= and other than . and .."
     )]
     Name,
-    /// The text of a dimension.
+    /// The text of a dimension is too long or contains a zero byte.
     #[error("must have at most {DIMENSION_BYTES_MAX} bytes, and no character U+0000")]
     Dimension,
-    /// A name is there twice.
+    /// A name occurs twice.
     #[error("must not have a name twice")]
     Repeated,
-    /// The number of values.
+    /// There are no values, or too many.
     #[error("must have 1 to {VALUES_MAX} amounts that are not null")]
     Values,
-    /// The number of dimensions.
+    /// There are too many dimensions.
     #[error("must have at most {DIMENSIONS_MAX} that are neither null nor empty")]
     Dimensions,
-    /// A revision, a time or a value.
+    /// The revision, the time or a value is out of range.
     #[error("has a revision, a time or a value that is too large")]
     Range,
 }
@@ -84,7 +85,7 @@ pub fn check_meter_name(name: &str) -> Result<(), ReadingError> {
         .ok_or(ReadingError::Name)
 }
 
-/// Checks the text of a dimension. An empty one is absent.
+/// Checks the text of a dimension. An empty text is valid, and means that the dimension is absent.
 ///
 /// # Errors
 /// [`ReadingError::Dimension`].
@@ -93,23 +94,23 @@ pub fn check_dimension(text: &str) -> Result<(), ReadingError> {
     fits.then_some(()).ok_or(ReadingError::Dimension)
 }
 
-/// See the module documentation. It is cheap to clone.
+/// A reading's revision, time, values and dimensions, held as canonical text; cheap to clone.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Version(Arc<str>);
 
 /// The meters and dimensions of a version: `meters/names/dimensions`.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Labels<'v> {
-    /// Its meters; see [`names_in`].
+    /// The comma-separated meter names; see [`names_in`].
     pub meters: &'v str,
-    /// The names of its dimensions; see [`names_in`].
+    /// The comma-separated dimension names; see [`names_in`].
     pub names: &'v str,
-    /// Its dimensions; see [`texts_in`].
+    /// The length-prefixed dimension texts; see [`texts_in`].
     pub texts: &'v str,
 }
 
 impl<'v> Labels<'v> {
-    /// Splits [`VersionParts::labels`]. Any other text has none.
+    /// Splits [`VersionParts::labels`]. Parts that a malformed text lacks are empty.
     #[inline]
     #[must_use]
     pub fn of(text: &'v str) -> Self {
@@ -134,16 +135,16 @@ impl<'v> Labels<'v> {
 /// The parts of a [`Version`]. A void has no values.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct VersionParts<'v> {
-    /// The text of its [`Labels`].
+    /// The text of the [`Labels`].
     pub labels: &'v str,
     meters: &'v str,
-    /// The names of its dimensions, as in its text.
+    /// The comma-separated dimension names.
     pub names: &'v str,
-    /// Its dimensions, as in its text.
+    /// The length-prefixed dimension texts.
     pub texts: &'v str,
-    /// Its revision.
+    /// The revision.
     pub revision: u64,
-    /// Its Unix time, in milliseconds.
+    /// The time, in Unix milliseconds.
     pub time_ms: u64,
     values: &'v str,
 }
@@ -158,7 +159,7 @@ impl Version {
     /// Makes a version. Sorts `values` and `dimensions`, and leaves out empty dimensions.
     ///
     /// # Errors
-    /// The first rule that they break.
+    /// The first rule that the arguments break.
     pub fn new(
         (revision, time_ms): (u64, u64),
         values: &mut [(impl AsRef<str>, Decimal)],
@@ -192,7 +193,8 @@ impl Version {
         Ok(Self::with_numbers(text, revision, time_ms, values))
     }
 
-    /// Makes a version of the [parts](Self::parts) of a valid one. Other parts cause no panic.
+    /// Reassembles a valid version from its [parts](Self::parts), without validation. Invalid parts
+    /// do not cause a panic.
     #[must_use]
     pub fn from_parts(
         labels: &str,
@@ -243,7 +245,7 @@ impl Version {
         Self(text.into())
     }
 
-    /// The same with only the values of some meters; `None` if it has none of them.
+    /// Keeps only the meters that satisfy `is_kept`; `None` if no meter does.
     #[must_use]
     pub fn only_in(&self, is_kept: impl Fn(&str) -> bool) -> Option<Self> {
         self.meters().any(&is_kept).then_some(())?;
@@ -263,7 +265,7 @@ impl Version {
         ))
     }
 
-    /// Reads what [`Self::as_str`] returned; `None` for any other text.
+    /// Parses the output of [`Self::as_str`]; `None` for any other text.
     #[must_use]
     pub fn read(text: &str) -> Option<Self> {
         if text.is_empty() {
@@ -280,31 +282,32 @@ impl Version {
         again.ok().filter(|version| version.as_str() == text)
     }
 
-    /// The same for a text that is known to be one, by a checksum. Other text causes no panic.
+    /// Like [`Self::read`], but without validation, for text that a checksum has verified. Invalid
+    /// text does not cause a panic.
     #[must_use]
     pub fn trusted(text: &str) -> Self {
         Self(text.into())
     }
 
-    /// Its text.
+    /// The canonical text.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// Whether it is a void.
+    /// Whether the version is a void.
     #[must_use]
     pub fn is_void(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Its meters, ascending. That costs less than its parts.
+    /// The meter names, ascending. Cheaper than [`Self::parts`].
     #[inline]
     pub fn meters(&self) -> impl Iterator<Item = &str> {
         meters_in(&self.0)
     }
 
-    /// Its parts.
+    /// Splits the version into its parts.
     #[must_use]
     pub fn parts(&self) -> VersionParts<'_> {
         VersionParts::of(&self.0).unwrap_or_default()
@@ -343,8 +346,7 @@ pub fn names_in(mut names: &str) -> impl Iterator<Item = &str> + Clone {
     })
 }
 
-/// [`str::split_once`] for an ASCII character. On texts this short, a plain loop is faster than its
-/// search.
+/// [`str::split_once`] for an ASCII separator. On texts this short, a plain loop is faster.
 #[inline]
 pub(crate) fn split_at(text: &str, separator: u8) -> Option<(&str, &str)> {
     let at = text.bytes().position(|byte| byte == separator)?;
@@ -394,7 +396,7 @@ impl<'v> VersionParts<'v> {
         })
     }
 
-    /// The names of its meters and dimensions: `meters/names`. Empty for a void.
+    /// The meter and dimension names: `meters/names`. Empty for a void.
     #[inline]
     #[must_use]
     pub fn shape(self) -> &'v str {
@@ -402,18 +404,18 @@ impl<'v> VersionParts<'v> {
         self.labels.get(..bytes).unwrap_or_default()
     }
 
-    /// Its meters with their values, ascending.
+    /// The meters with their values, sorted by meter.
     pub fn values(self) -> impl Iterator<Item = (&'v str, Decimal)> {
         let values = names_in(self.values).map(|text| Decimal::value(text).unwrap_or_default());
         names_in(self.meters).zip(values)
     }
 
-    /// Its meters with the texts of their values, ascending.
+    /// The meters with their unparsed values, sorted by meter.
     pub fn value_texts(self) -> impl Iterator<Item = (&'v str, &'v str)> {
         names_in(self.meters).zip(names_in(self.values))
     }
 
-    /// Whether release 0.4 would refuse it.
+    /// Whether the version exceeds the limits of release 0.4.
     #[must_use]
     pub fn exceeds_former_limits(self) -> bool {
         texts_in(self.texts).any(|text| text.len() > FORMER_DIMENSION_BYTES_MAX)
@@ -422,25 +424,26 @@ impl<'v> VersionParts<'v> {
                 .all(|(_, value)| value.has_digits(FORMER_VALUE_DIGITS))
     }
 
-    /// Its value in a meter.
+    /// The value for `meter`, if any.
     #[must_use]
     pub fn value(self, meter: &str) -> Option<Decimal> {
         let at = names_in(self.meters).position(|name| name == meter)?;
         Decimal::value(names_in(self.values).nth(at)?).ok()
     }
 
-    /// Its dimensions by name, ascending.
+    /// The dimensions as `(name, text)`, sorted by name.
     pub fn dimensions(self) -> impl Iterator<Item = (&'v str, &'v str)> {
         names_in(self.names).zip(texts_in(self.texts))
     }
 
-    /// The quarter-hour of its time.
+    /// The quarter-hour that contains the version's time.
     #[must_use]
     pub fn quarter(self) -> Quarter {
         Quarter::of_ms(self.time_ms)
     }
 
-    /// Whether `other` shares its revision and a meter, but has other values or dimensions.
+    /// Whether both versions have the same revision and share a meter, but differ in values or
+    /// dimensions.
     #[must_use]
     pub fn contradicts(self, other: Self) -> bool {
         let content = |parts: Self| (parts.meters, parts.values, parts.names, parts.texts);

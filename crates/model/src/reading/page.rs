@@ -1,7 +1,7 @@
-//! A page of a meter, and how the pages of partitions are added.
+//! A page of meter results, and how the pages of several partitions are merged.
 //!
-//! Invariant: a page says where it ends, and is complete up to there. A sum of pages ends at the
-//! first of their ends, or earlier to stay within its limits.
+//! Invariant: a page records where it ends, and is complete up to there. A merged page ends at the
+//! earliest end of its inputs, or earlier to stay within its limits.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,8 @@ use crate::{Decimal, TenantName};
 /// The buckets of a tenant, and some of its groups.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TenantCells {
-    /// Those of all its readings that pass the filter, whichever groups the page has.
+    /// The buckets over all the tenant's readings that pass the filter, including groups that are
+    /// not on this page.
     pub buckets: Vec<Cell>,
     /// The groups that have a reading in the period, ascending.
     pub groups: Vec<(GroupKey, Vec<Cell>)>,
@@ -27,9 +28,9 @@ pub struct TenantCells {
 /// How much of a tenant fits into a page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fit {
-    /// Its values exceed the limit even without groups.
+    /// The tenant's distinct values exceed the limit even without groups.
     Nothing,
-    /// Its last groups were dropped.
+    /// The tenant's last groups were dropped.
     FirstGroups,
     /// Nothing was dropped.
     All,
@@ -71,7 +72,7 @@ impl TenantCells {
         }
     }
 
-    /// Adds the same tenant of another partition.
+    /// Merges in the same tenant's cells from another partition.
     fn add(&mut self, other: Self, aggregate: Aggregate) -> Fit {
         aggregate.add_to(&mut self.buckets, &other.buckets);
         let sides = [std::mem::take(&mut self.groups), other.groups]
@@ -101,7 +102,7 @@ impl TenantCells {
 pub struct MeterPage {
     /// The tenants.
     pub tenants: BTreeMap<TenantName, TenantCells>,
-    /// `None` on the last page.
+    /// Where the page ends; `None` on the last page.
     pub end: Option<PageEnd>,
     /// The first tenant, if it has too many distinct values. The page then has no tenants and no
     /// end.
@@ -110,7 +111,7 @@ pub struct MeterPage {
 }
 
 impl MeterPage {
-    /// Adds the same page of another partition.
+    /// Merges in another partition's answer to the same query.
     pub fn add(&mut self, other: Self, asked: &PageOf) {
         let too_large = self.too_large.take().into_iter().chain(other.too_large);
         let mut fits = Vec::from_iter(too_large.map(|tenant| (tenant, Fit::Nothing)));
@@ -126,8 +127,8 @@ impl MeterPage {
         self.truncate(asked.limits());
     }
 
-    /// Ends it at the first tenant that did not fit whole, or with which the tenants' values exceed
-    /// `members_max` together.
+    /// Ends the page at the first tenant that did not fit completely, or that takes the page's
+    /// distinct values beyond `members_max`.
     pub fn end_to_fit(&mut self, mut fits: Vec<(TenantName, Fit)>, members_max: usize) {
         let mut members = 0;
         let excess = self.tenants.iter().find(|(_, cells)| {
@@ -159,7 +160,7 @@ impl MeterPage {
         }
     }
 
-    /// Replaces the values of a distinct count by their numbers, once all partitions are added.
+    /// Replaces the value sets of a distinct count by counts. Call after merging all partitions.
     pub fn count_values(&mut self) {
         for TenantCells {
             buckets,
@@ -176,7 +177,7 @@ impl MeterPage {
         }
     }
 
-    /// Ends it after so many tenants, or after so many groups.
+    /// Ends the page at the limit of tenants or of groups, whichever is reached first.
     pub fn truncate(&mut self, (tenants_max, mut groups_left): (usize, usize)) {
         let mut each = self.tenants.iter().zip(1..);
         let end = each.find_map(|((tenant, cells), number)| {
@@ -193,8 +194,8 @@ impl MeterPage {
         end.into_iter().for_each(|end| self.end_at(end));
     }
 
-    /// Leaves out the tenants whose total is below `least`, also from later pages. One that an
-    /// earlier page has begun stays.
+    /// Drops the tenants whose total is below `least`, and makes the next page skip their remaining
+    /// groups. Keeps a tenant that continues from the previous page.
     pub fn keep_reached(&mut self, least: Decimal, asked: &PageOf) {
         let begun = asked.after.as_ref().map(|end| &end.tenant);
         self.tenants.retain(|tenant, cells| {
@@ -209,7 +210,7 @@ impl MeterPage {
         }
     }
 
-    /// Ends it at `end`, unless it ends earlier already.
+    /// Ends the page at `end`, unless it already ends earlier.
     fn end_at(&mut self, end: PageEnd) {
         if self
             .end

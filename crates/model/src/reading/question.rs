@@ -12,7 +12,7 @@ use super::page::MeterPage;
 use super::versions::Versions;
 use crate::{DISTINCT_PAIRS_SMALL, ItemHash, TenantName};
 
-/// The bytes of versions after which one partition leaves out further ids.
+/// In a look-up by id, a partition omits further versions after this many bytes.
 pub const BY_ID_BYTES_MAX: usize = 512 << 10;
 
 /// A question about readings.
@@ -25,8 +25,8 @@ pub enum MeterQuestion {
     Names(TenantName),
     /// For [`Metered::versions`].
     Versions(TenantName, ItemHash),
-    /// For [`Metered::page`], with [`PageOf::instants_ms`]. Release 0.4 would ignore that field, so
-    /// this has a name that it refuses.
+    /// For [`Metered::page`], with [`PageOf::instants_ms`]. Release 0.4 would silently ignore that
+    /// field, but rejects this separate variant.
     PageBetween(Box<PageOf>),
     /// For [`Metered::list`].
     List(Box<ListOf>),
@@ -47,7 +47,7 @@ impl From<PageOf> for MeterQuestion {
 }
 
 impl MeterQuestion {
-    /// The page of a meter that it asks for.
+    /// The page query, if the question asks for a page of a meter.
     #[must_use]
     pub fn page(&self) -> Option<&PageOf> {
         match self {
@@ -60,7 +60,7 @@ impl MeterQuestion {
         }
     }
 
-    /// Its tenant, if it is about a single one.
+    /// The tenant, if the question is about exactly one.
     #[must_use]
     pub fn tenant(&self) -> Option<&TenantName> {
         match self {
@@ -74,14 +74,14 @@ impl MeterQuestion {
         }
     }
 
-    /// Whether its answer may have megabytes of distinct values.
+    /// Whether the answer may have megabytes of distinct values.
     #[must_use]
     pub fn is_large(&self) -> bool {
         self.page()
             .is_some_and(|asked| asked.members_max() > DISTINCT_PAIRS_SMALL)
     }
 
-    /// Whether release 0.4 cannot answer it.
+    /// Whether the question is unknown to release 0.4.
     #[must_use]
     pub fn is_extended(&self) -> bool {
         match self {
@@ -91,34 +91,35 @@ impl MeterQuestion {
     }
 }
 
-/// The answer to a [`MeterQuestion`]. What was not asked for is empty.
+/// The answer to a [`MeterQuestion`]. Fields that were not requested are empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Metered {
     /// A page of a meter.
     pub page: MeterPage,
     /// A tenant's meters, with the names of their dimensions.
     pub names: BTreeMap<String, BTreeSet<String>>,
-    /// Whether it has more names than [`METER_NAMES_MAX`](crate::METER_NAMES_MAX).
+    /// Whether there are more names than [`METER_NAMES_MAX`](crate::METER_NAMES_MAX).
     pub has_more_names: bool,
     /// The versions of an id.
     pub versions: Versions,
-    /// The versions of the known ones among several ids; `None` for those that did not fit into
+    /// The versions of each requested id that the store has; `None` if they did not fit into
     /// [`BY_ID_BYTES_MAX`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub by_id: BTreeMap<ItemHash, Option<Versions>>,
     /// A page of a list.
     #[serde(default, skip_serializing_if = "EntryPage::is_blank")]
     pub list: EntryPage,
-    /// The ids of all readings of the store. Of two replicas, the one with more of them knows more,
-    /// whichever has the greater sum.
+    /// The number of reading ids in the store. The replica with more ids is more up to date, even
+    /// if its sum is lower.
     pub ids: u64,
 }
 
 impl Metered {
-    /// The sum of the answers of partitions. Its list has all their entries up to the first end.
+    /// Merges the answers of several partitions. The list has all entries up to the earliest page
+    /// end.
     #[must_use]
     pub fn sum(mut answers: Vec<Self>, question: &MeterQuestion) -> Self {
-        // Merging two lists at a time would sort the first ones again and again.
+        // Merge all lists at once: pairwise merging would sort the first lists repeatedly.
         let lists = Vec::from_iter(
             answers
                 .iter_mut()

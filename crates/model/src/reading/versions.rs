@@ -1,8 +1,8 @@
-//! What is known of one id: those of its versions that count.
+//! The state of one reading id: the versions that count.
 //!
-//! Invariant: in each meter, the first version that has the meter counts, unless there is a void. A
-//! version that counts in no meter never will, and is dropped. So the state is a union: it knows
-//! neither order nor repetition.
+//! Invariant: in each meter, the first version in sort order that has the meter counts, unless
+//! there is a void. A version that counts in no meter never will, and is dropped. So adding
+//! versions is commutative and idempotent.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use smallvec::SmallVec;
 
 use super::Version;
 
-/// See the module documentation.
+/// The versions of one id that count in at least one meter, or the id's void.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(from = "Vec<Version>", into = "Vec<Version>")]
 pub struct Versions(Known);
@@ -22,18 +22,19 @@ enum Known {
     Nothing,
     /// A void, or a version that counts in all meters of the id.
     One(Version),
-    /// The version of each meter. Nothing limits their number, so adding one must not walk them.
+    /// The winning version of each meter. The number of meters is unbounded, so adding a version
+    /// must not iterate over all of them.
     Many(BTreeMap<Box<str>, Version>),
 }
 
 /// Why a posted reading may not count as it was sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Miss {
-    /// Its id had its revision already, with another value or other dimensions.
+    /// The id already has this revision, with a different value or different dimensions.
     Conflicting,
-    /// Its id is voided.
+    /// The id is voided.
     Voided,
-    /// One of its meters counts with a greater revision.
+    /// The id already has a higher revision in one of the reading's meters.
     Outranked,
 }
 
@@ -49,7 +50,7 @@ pub struct Misses {
 }
 
 impl Misses {
-    /// Counts one more.
+    /// Increments the count for `miss`.
     pub fn count(&mut self, miss: Miss) {
         *match miss {
             Miss::Conflicting => &mut self.conflicting,
@@ -76,7 +77,7 @@ impl Versions {
         all
     }
 
-    /// The versions, each once. That costs less than [`Self::all`].
+    /// The versions in any order, each once. Cheaper than [`Self::all`].
     pub fn unordered(&self) -> impl Iterator<Item = &Version> {
         let (one, many) = self.one_or_many();
         let firsts = many.into_iter().flatten().filter(|(meter, version)| {
@@ -96,7 +97,7 @@ impl Versions {
         })
     }
 
-    /// Whether this is one of its versions.
+    /// Whether `version` is one of the kept versions.
     #[must_use]
     pub fn has(&self, version: &Version) -> bool {
         match &self.0 {
@@ -117,7 +118,7 @@ impl Versions {
         }
     }
 
-    /// Whether nothing is known.
+    /// Whether there is no version, not even a void.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         matches!(self.0, Known::Nothing)
@@ -154,14 +155,15 @@ impl Versions {
             .is_none_or(|current| current != version && version < current)
     }
 
-    /// Whether `version` would change it.
+    /// Whether adding `version` would change the state.
     #[must_use]
     pub fn yields_to(&self, version: &Version) -> bool {
         let wins = |meter| self.yields_in(meter, version);
         self.is_empty() || !self.is_void() && (version.is_void() || version.meters().any(wins))
     }
 
-    /// Whether `version` is likely its sender's bug: see [`super::VersionParts::contradicts`].
+    /// Whether `version` [contradicts](super::VersionParts::contradicts) a kept version, which
+    /// suggests a bug in the sender.
     #[must_use]
     pub fn is_contradicted_by(&self, version: &Version) -> bool {
         let rivals = || version.meters().filter_map(|meter| self.in_meter(meter));
@@ -169,7 +171,8 @@ impl Versions {
             && rivals().any(|rival| rival != version && rival.parts().contradicts(version.parts()))
     }
 
-    /// What a reading meets that arrives now. Another time is no miss: it is that of a retry.
+    /// Why `version` may not count as sent if it is added now. A different timestamp alone is a
+    /// retry, not a conflict.
     #[must_use]
     pub fn miss(&self, version: &Version) -> Option<Miss> {
         if self.is_empty() || version.is_void() {
@@ -193,8 +196,8 @@ impl Versions {
         found
     }
 
-    /// Adds a version. `count` gets each meter in which a version begins to count, with 1, or stops
-    /// counting, with -1.
+    /// Adds a version. Calls `count` with 1 for each meter in which a version starts to count, and
+    /// with -1 for each meter in which a version stops counting.
     pub fn add(&mut self, version: &Version, mut count: impl FnMut(&str, &Version, i8)) {
         if !self.yields_to(version) {
             return;
@@ -225,7 +228,7 @@ impl Versions {
         self.0 = Known::Many(by_meter);
     }
 
-    /// Adds those of another place.
+    /// Adds all versions of `other`.
     pub fn absorb(&mut self, other: &Self) {
         if self.is_empty() {
             self.clone_from(other)
