@@ -1,9 +1,9 @@
-//! The log of a cluster over RabbitMQ: a durable queue for each counter and partition, to each of
-//! which coordinators publish every batch.
+//! A cluster's log on RabbitMQ. Each counter has a durable queue per partition, and coordinators
+//! publish every batch to all queues of its partition.
 //!
-//! Invariant: an append is confirmed by the queue of each counter that it is for, and a lost queue
-//! is declared again only after the loss is recorded. Pure functions make the decisions; lapin only
-//! carries them out.
+//! Invariant: an append succeeds only after the queue of every target counter has confirmed the
+//! batch, and a lost queue is redeclared only after the loss is recorded. Pure functions make the
+//! decisions; lapin only carries them out.
 //!
 //! | module (it imports only from those above) | subject |
 //! |---|---|
@@ -14,7 +14,7 @@
 //! | `discovery` | [`Presence`]: sending, receiving and verifying announcements |
 //! | `consume` | [`AmqpDeliveries`] and the startup protocol of a counter |
 //! | `publish` | [`AmqpLog`] |
-//! | `admin` | operations that an operator starts, or a retirement or a restore |
+//! | `admin` | operations run by an operator, a retiring replica or a restore |
 //! | `management` | a client of RabbitMQ's management API |
 
 mod admin;

@@ -1,7 +1,7 @@
-//! A barrier from a node that does not consume yet.
+//! Publishes a barrier for a node that is not consuming yet.
 //!
-//! Invariant: it has no items, and an epoch of its own. A counter that has applied it has applied
-//! all that its queue held before.
+//! Invariant: the barrier has no items and a unique epoch. A counter that has applied the barrier
+//! has applied every earlier batch in its queue.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use headcount_runtime::clock::now_ms;
 /// Publishes a barrier to all queues of a partition, and returns its id.
 ///
 /// # Errors
-/// The broker does not confirm it.
+/// If the broker does not confirm the barrier.
 pub async fn publish_barrier(options: AmqpOptions) -> Result<BatchId, OperatorError> {
     let id = BatchId {
         partition: Partition(0),

@@ -1,6 +1,6 @@
-//! Operations that an operator starts, or a retirement or a restore.
+//! Administrative operations, run by an operator, a retiring replica or a restore.
 //!
-//! Invariant: each checks first, and says why it refuses.
+//! Invariant: each operation checks its preconditions first, and explains any refusal.
 
 pub(crate) mod barrier;
 pub(crate) mod operator;

@@ -20,17 +20,17 @@ use crate::peers::{Nodes, Role};
 use headcount_log::wire;
 use headcount_model::{CounterName, Partition};
 
-/// Why nothing is done on a broker that does not carry the cluster.
+/// The error text for a broker that does not carry the cluster.
 const NOT_FOUNDED: &str = "no cluster was bootstrapped on this virtual host; check that it is the \
                            right one. A coordinator declares the first queues when it starts";
 
-/// Why nothing is done with the prefix of a cluster with several partitions.
+/// The error text for using a partitioned cluster's prefix instead of one partition's prefix.
 const DIVIDED: &str = "this cluster has several partitions: use the prefix of one, such as \
                        --prefix headcount.p3of8 for the counter c1-p3";
 
 /// How long to wait for a delivery before the queue counts as empty.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(3);
-/// The least number of deliveries to check. Those that a consumer held come first, in any order.
+/// Minimum number of deliveries to scan. Requeued deliveries come first, but in any order.
 const HELD_MIN: u16 = 128;
 
 /// Why an operator's command did nothing.
@@ -39,7 +39,7 @@ pub enum OperatorError {
     /// The broker cannot be reached, or an operation failed.
     #[error("broker operation failed: {0}")]
     Broker(String),
-    /// It would do harm.
+    /// The operation would be unsafe.
     #[error("{0}")]
     Refused(String),
 }
@@ -114,13 +114,13 @@ pub async fn remove_counter(
     remove_counter_unless(options, name, &|_| None).await
 }
 
-/// A reason against an operation, from the nodes that are heard.
+/// Callback that can veto an operation, given the announced nodes, by returning a reason.
 type WhyNot<'a> = dyn Fn(&Nodes) -> Option<String> + Sync + 'a;
 
 /// As [`remove_counter`], unless `why_not` gives a reason against it.
 ///
 /// # Errors
-/// [`OperatorError::Refused`] with that reason, too.
+/// The same as [`remove_counter`], and [`OperatorError::Refused`] with the reason from `why_not`.
 pub async fn remove_counter_unless(
     options: AmqpOptions,
     name: &CounterName,
@@ -148,13 +148,15 @@ async fn remove(
         // Without a listener, silence proves nothing.
         return Err(OperatorError::Broker(end.to_string()));
     }
-    // Before the checks, because it may have to wait. It also stops a coordinator that has already
-    // checked the queue from declaring it again. It ends with the connection.
+    // Lock before the checks, which could go stale during the wait. The lock also keeps a
+    // coordinator that has already checked the queue from redeclaring it. On an early return,
+    // closing the connection releases the lock.
     broker.lock().await?;
     if let Some(why) = why_not(&presence.nodes().borrow()) {
         return Err(OperatorError::Refused(why));
     }
-    // A broker that is short of memory or disk takes no announcements, so silence is not enough.
+    // Check for consumers too: during a memory or disk alarm, a running counter cannot announce
+    // itself.
     for partition in options.partitioning.all() {
         let queue = broker.names.queue(partition, name);
         check_stopped(broker, &queue, name).await?;
@@ -174,8 +176,8 @@ async fn remove(
     Ok(is_known.then_some(messages))
 }
 
-/// Whether this counter has a message in its generation queue, and none of the other known counters
-/// has. Such a message is what distinguishes the broker nodes that carry the cluster.
+/// Whether `name` is the only known counter with a message in its generation queue. Such a message
+/// is needed to identify the broker nodes that carry the cluster.
 async fn has_last_generation(broker: &mut Broker, name: &CounterName) -> Result<bool, BrokerError> {
     let known = broker.options.witnesses.all();
     let others: Vec<_> = known.iter().filter(|other| *other != name).collect();
@@ -234,11 +236,11 @@ fn why_needed(nodes: &Nodes, name: &CounterName) -> Option<String> {
 /// A delivery that does not decode.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Poison {
-    /// The name of its queue.
+    /// The name of the queue.
     pub queue: String,
-    /// Why it does not decode.
+    /// Why the delivery does not decode.
     pub detail: String,
-    /// Its size in bytes.
+    /// The size of the delivery in bytes.
     pub bytes: usize,
 }
 
@@ -253,10 +255,10 @@ pub enum SkipOutcome {
     Skipped(Poison),
 }
 
-/// Searches the head of the queues of a stopped counter for a delivery that does not decode, and
-/// acknowledges it if `confirm` agrees. `confirm` runs on a thread that may block. It must first
-/// make the counter's store commit that it is not complete, because the counter loses the content
-/// of the delivery.
+/// Searches the head of a stopped counter's queues for a delivery that does not decode, and
+/// acknowledges it if `confirm` returns true. `confirm` may block. Before returning true, `confirm`
+/// must durably mark the counter's store as incomplete, because the delivery's content is lost to
+/// the counter.
 ///
 /// # Errors
 /// [`OperatorError::Refused`] while the counter runs, and for an intact batch of a later release.
@@ -281,7 +283,7 @@ pub async fn skip_poison(
             }
         }
     }
-    // Deliveries that were not acknowledged return to their place.
+    // Closing the connection requeues the unacknowledged deliveries.
     link.close().await;
     outcome
 }
@@ -290,11 +292,11 @@ pub async fn skip_poison(
 struct HeldPoison {
     poison: Poison,
     delivery: Delivery,
-    /// If dropped, they would return the delivery, and it could not be acknowledged.
+    /// Kept alive, because dropping them would requeue the delivery before it can be acknowledged.
     _consuming: (Channel, Consumer),
 }
 
-/// The first delivery of a queue that does not decode, among those that a counter may have held.
+/// Finds the first undecodable delivery among the messages that the counter may have prefetched.
 async fn first_poison(
     broker: &mut Broker,
     partition: Partition,

@@ -31,13 +31,13 @@ pub struct QueueFault {
     pub detail: String,
 }
 
-/// Replaces those queues of a counter that are beyond repair, or all of them with `force` if none
-/// is: deletes them with their content, and declares and binds them again. Before that it declares
-/// the marker of the loss, after which the counter is not complete until it has caught up from a
-/// complete one. Returns whether that was done.
+/// Deletes, redeclares and rebinds a counter's broken queues, losing their content. If none is
+/// broken and `force` is set, replaces all of the counter's queues. The `lost` marker is declared
+/// first, so the counter is incomplete until it has caught up from a complete peer. Returns whether
+/// the queues were replaced.
 ///
-/// `confirm` receives the faults, or none if only `force` is the reason, and returns whether to
-/// continue. It runs on a thread that may block.
+/// `confirm` receives the faults, which are empty for a forced replacement, and returns whether to
+/// continue. `confirm` may block.
 ///
 /// # Errors
 /// [`OperatorError::Refused`] when nothing is wrong and `force` is not set, when the cluster was
@@ -114,7 +114,7 @@ async fn fault_of(
 ) -> Result<Option<String>, OperatorError> {
     let begun = Instant::now();
     loop {
-        // An attempt can end the connection, so each has its own.
+        // Use a new connection each time, because a failed attempt can close the connection.
         let (link, mut broker) = connect(options, "remake-queue").await?;
         let tried = try_to_consume(&mut broker, name, queue).await;
         link.close().await;
@@ -129,8 +129,8 @@ async fn fault_of(
     }
 }
 
-/// Those of the queues that are still unavailable: the operator may have started their nodes before
-/// the answer.
+/// Returns the queues that are still unavailable. The operator may have started their broker nodes
+/// before confirming.
 async fn still_faulty(
     options: &Arc<AmqpOptions>,
     name: &CounterName,
@@ -148,15 +148,16 @@ async fn still_faulty(
     Ok(faulty)
 }
 
-/// Starts a consumer, which requires a majority of a quorum queue's members. Deliveries return to
-/// their place when the channel is closed.
+/// Starts a consumer, which requires a majority of a quorum queue's members. Closing the channel
+/// requeues any deliveries.
 async fn try_to_consume(
     broker: &mut Broker,
     name: &CounterName,
     queue: &str,
 ) -> Result<(), BrokerError> {
     if queue == broker.names.generation(name) {
-        // Otherwise its counter would miss the messages that this consumer holds.
+        // Without the lock, the counter would mistake the messages held by this consumer for lost
+        // ones.
         generation_queue::lock(broker, name).await?;
     }
     let (channel, _consumer) = broker.consume(queue, "remake-queue", 1).await?;
@@ -171,7 +172,7 @@ async fn remake(
     let lost = Marker::Lost(name.clone());
     broker.lock().await?;
     if let Some(why) = why_not(broker, name).await? {
-        // It was removed since the first look. The lock ends with the connection.
+        // The counter was removed after the first check. Closing the connection releases the lock.
         return Err(OperatorError::Refused(why));
     }
     broker.mark(&lost).await?;
@@ -181,7 +182,8 @@ async fn remake(
             return Err(OperatorError::Broker(format!("{error}\n{by_hand}")));
         }
     }
-    // The counter may have read the first marker in the meantime and taken it for the old queue.
+    // Declare the marker again: the counter may have handled the first one while the old queue
+    // still existed.
     broker.mark(&lost).await?;
     // The generation queue is not declared here: the counter creates it when it finds it missing.
     broker.declare_queues(name).await?;
@@ -189,8 +191,8 @@ async fn remake(
     Ok(())
 }
 
-/// Names the command that deletes a queue that the broker did not delete over AMQP. The command has
-/// no time limit.
+/// Returns instructions for deleting a queue with `rabbitmqctl`, which has no timeout, after
+/// deleting it over AMQP has failed.
 fn by_hand(options: &AmqpOptions, queue: &str) -> String {
     let vhost = options.vhost();
     format!(

@@ -1,4 +1,4 @@
-//! `cluster seal`: sealing a cluster that a release before signatures bootstrapped.
+//! `cluster seal`: seals a cluster that was bootstrapped by a release without signatures.
 //!
 //! Invariant: unless the operator overrides it, a cluster is sealed only if all its nodes sign.
 
@@ -15,24 +15,25 @@ use crate::options::AmqpOptions;
 use crate::peers::announcement::LIVES_FOR;
 use crate::peers::{Announcement, Nodes, Role};
 
-/// How long all nodes may take to hear that their cluster is sealed.
+/// How long to wait for all nodes to confirm the seal.
 const HEARD_BY_ALL_MAX: Duration = Duration::from_secs(15);
 
-/// What an operator is told who has another secret.
+/// The error text for a cluster that is sealed with a different secret.
 const LOST: &str = "the cluster is sealed with another secret than the one in cluster-secret-file. \
      If that secret is lost, seal the cluster again with --replace";
 
-/// What an operator decides about sealing.
+/// The operator's overrides for sealing.
 #[derive(Debug, Clone, Default)]
 pub struct SealOptions {
-    /// Nodes that will take no part, though they announce themselves.
+    /// Nodes to exclude from the cluster even though they announce themselves.
     pub without: Vec<String>,
-    /// Whether the cluster may be sealed with another secret: that one is lost.
+    /// Whether to seal even if the cluster is already sealed with a different, lost secret.
     pub replace: bool,
 }
 
-/// Seals a cluster whose nodes all sign. Returns the names of its nodes, and of those among them
-/// that have not heard of it yet. `life` is a random number.
+/// Seals a cluster whose nodes all sign their announcements. Returns the names of all nodes, and
+/// the names of the nodes that have not confirmed the seal yet. `life` is a random incarnation id
+/// for this command.
 ///
 /// # Errors
 /// [`OperatorError::Refused`] if a node does not sign, or no node announces itself.
@@ -49,7 +50,8 @@ pub async fn seal_cluster(
     let mut heard = presence.nodes().borrow().as_ref().clone();
     heard.retain(|_, sighting| !by.without.contains(&sighting.announcement.name));
     drop(presence);
-    // With another secret, no node signs with this one, or runs at all.
+    // `--replace` skips this check: while the seal has another secret, no node can run with the new
+    // one.
     if let Some(why) = why_not(&heard, Instant::now()).filter(|_| !by.replace) {
         let is_of_another = inspect(&mut broker).await? == Sealing::ByAnother;
         let why = if is_of_another { LOST.to_owned() } else { why };
@@ -72,8 +74,8 @@ pub async fn seal_cluster(
     Ok((names(&heard, |_| true).into_iter().collect(), unheard))
 }
 
-/// Announces that the cluster is sealed until `nodes` have heard it: they look at the markers only
-/// from time to time. Returns the names of those that have not.
+/// Announces the seal until all `nodes` confirm it, because nodes check the markers only
+/// periodically. Returns the names of the nodes that did not confirm in time.
 async fn tell(options: &AmqpOptions, life: u64, nodes: &Nodes) -> Vec<String> {
     let own = move || Announcement {
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -95,7 +97,7 @@ async fn tell(options: &AmqpOptions, life: u64, nodes: &Nodes) -> Vec<String> {
     wanted.difference(&sealed).cloned().collect()
 }
 
-/// The names of nodes.
+/// The names of the coordinators and counters that satisfy `is_wanted`.
 fn names(nodes: &Nodes, is_wanted: impl Fn(&Announcement) -> bool) -> BTreeSet<String> {
     let nodes = nodes.values().map(|sighting| &sighting.announcement);
     let wanted = nodes.filter(|node| node.role != Role::Other && is_wanted(node));

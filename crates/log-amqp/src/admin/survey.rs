@@ -1,7 +1,7 @@
-//! The counters of a partition, for a node that need not hold it.
+//! Discovers the counters of a partition, which the calling node need not hold itself.
 //!
-//! Invariant: silence is not taken for emptiness. The result has a complete counter, or every named
-//! one that has ever consumed.
+//! Invariant: a silent counter is never assumed to be empty. The result includes either a complete
+//! counter or every named counter that has ever consumed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,10 +15,10 @@ use crate::options::AmqpOptions;
 use crate::peers::{Announcement, Role};
 use headcount_model::CounterName;
 
-/// The announcements of the counters that run.
+/// Returns the announcements of the running counters.
 ///
 /// # Errors
-/// [`OperatorError::Refused`] if a silent counter may have items that these lack.
+/// [`OperatorError::Refused`] if a silent counter may have items that the running counters lack.
 pub async fn survey_counters(
     options: AmqpOptions,
 ) -> Result<Vec<Arc<Announcement>>, OperatorError> {

@@ -1,7 +1,7 @@
-//! Reaches a host whose name has several addresses.
+//! Connects to a host whose name resolves to several addresses.
 //!
-//! Invariant: no address keeps another from being tried, whether it refuses, drops packets, or
-//! accepts and then says nothing. A slow address that is the only one has the whole timeout.
+//! Invariant: a bad address never prevents the others from being tried, whether it refuses
+//! connections, drops packets, or accepts and then hangs. A sole address gets the whole timeout.
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,14 +14,15 @@ use tokio::time::{sleep, timeout};
 
 use super::error::BrokerError;
 
-/// How long an address may be silent before the next one is tried beside it (RFC 8305 §5).
+/// How long to wait for an address before trying the next one in parallel (RFC 8305 §5).
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
-/// Connects to the first of `addresses` that accepts, and runs `handshake` there. If that fails,
-/// it goes on with the others. Each connection and each handshake has `limit`.
+/// Connects to the first of `addresses` that accepts, and runs `handshake`. If the handshake fails,
+/// tries the remaining addresses. `limit` is the timeout for each connect and each handshake.
 ///
 /// # Errors
-/// The first failure: a wrong password says more than a closed port at the other address.
+/// Returns the first failure, because a wrong password is more informative than a closed port at
+/// another address.
 pub(super) async fn reach<T, F: Future<Output = Result<T, BrokerError>>>(
     mut addresses: Vec<SocketAddr>,
     limit: Duration,
@@ -50,13 +51,13 @@ pub(super) async fn within<T>(
     ended.unwrap_or(Err(BrokerError::Timeout(limit)))
 }
 
-/// The error of a socket, as lapin reports those of its own.
+/// Wraps a socket error the same way lapin does.
 pub(super) fn of_socket(error: io::Error) -> BrokerError {
     lapin::Error::from(error).into()
 }
 
-/// The first connection that is accepted. An attempt begins when the one before it has failed, or
-/// has been silent for [`ATTEMPT_DELAY`].
+/// Returns the first connection to be accepted. Each attempt starts when the previous attempt has
+/// failed or has been pending for [`ATTEMPT_DELAY`].
 async fn race(
     addresses: &[SocketAddr],
     limit: Duration,
@@ -89,7 +90,7 @@ mod tests {
 
     use super::*;
 
-    /// Longer than any test, so that only an attempt beside a silent one can succeed.
+    /// Longer than any test, so that a hanging attempt can only be overtaken by a parallel one.
     const NEVER: Duration = Duration::from_secs(3_600);
 
     /// A listener that drops further connections, because its backlog is full.

@@ -28,21 +28,21 @@ const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// How often a connection's state is checked in addition to the events that it reports.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// The longest that an operation other than a publish may take.
+/// Timeout for any operation other than a publish.
 pub(super) const OPERATION_TIMEOUT: Duration = Duration::from_secs(15);
-/// The longest that closing a connection may take.
+/// Timeout for closing a connection.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The delivery mode of a message that survives a restart of the broker.
 const PERSISTENT: u8 = 2;
 
-/// The least `channel_max` of a connection. No purpose uses more channels at once, including those
-/// that are being closed.
+/// The minimum `channel_max` that the broker must allow. No connection uses more channels at once,
+/// including channels that are closing.
 const CHANNELS_MIN: u16 = 16;
 
-/// The `frame_max` of a node with several partitions, in bytes: the least that RabbitMQ 4.1 allows.
-/// lapin keeps 64 frames for each connection, which are 8 MiB with the broker's default, and such
-/// a node has connections for each partition.
+/// The `frame_max` of a node with several partitions, in bytes: the minimum that RabbitMQ 4.1
+/// allows. lapin buffers 64 frames per connection, or 8 MiB with the broker's default, and such a
+/// node has separate connections for each partition.
 pub const SMALL_FRAME_BYTES: u32 = 8_192;
 
 /// Runs one operation on the broker within [`OPERATION_TIMEOUT`].
@@ -55,7 +55,7 @@ pub(crate) async fn timed<T>(
     }
 }
 
-/// The same for an operation that a queue answers.
+/// Like [`timed`], but a timeout error names `queue`.
 pub(crate) async fn timed_on<T>(
     queue: &str,
     operation: impl Future<Output = lapin::Result<T>>,
@@ -132,21 +132,21 @@ pub(crate) async fn wait_before(failures: u32) {
     tokio::time::sleep(pause(failures, random())).await;
 }
 
-/// A random number for jitter and names; 0 if the system has none, which only costs the spread.
+/// A random number for jitter and names. Falls back to 0 if the system's generator fails.
 pub(crate) fn random() -> u64 {
     getrandom::u64().unwrap_or_default()
 }
 
-/// Connects to one host after the other, for one purpose.
+/// Opens the connections for one purpose, such as "publishing", trying the broker's hosts in turn.
 pub(crate) struct Dialer {
     options: Arc<AmqpOptions>,
     purpose: String,
     attempts: usize,
     failures: u32,
-    /// Failures of operations on its connections, since one was useful.
+    /// The operations that have failed since the backoff was last reset.
     failure_log: FailureLog,
     connected_before: bool,
-    /// Whether the recorded error is of the connection itself.
+    /// Whether the recorded error came from connecting rather than from an operation.
     failed_to_connect: bool,
 }
 
@@ -154,7 +154,7 @@ impl Dialer {
     pub(crate) fn new(options: Arc<AmqpOptions>, purpose: impl Into<String>) -> Self {
         let mut purpose = purpose.into();
         if options.layout.is_some() {
-            // The partitions of a cluster share the record of errors, which has one for each.
+            // All partitions share one `BrokerHealth`, so each needs its own key.
             purpose = format!("{purpose} for {}", options.prefix);
         }
         Self {
@@ -168,7 +168,7 @@ impl Dialer {
         }
     }
 
-    /// Notes that the last connection was useful: the next attempt does not wait.
+    /// Resets the backoff and clears the recorded error, once a connection has proved usable.
     pub(crate) fn worked(&mut self) {
         self.failures = 0;
         self.failure_log.reset();
@@ -181,7 +181,8 @@ impl Dialer {
         Arc::make_mut(&mut self.options).frame_bytes_max = None;
     }
 
-    /// Closes a connection. If a frame was too large for it, the next ones allow large frames.
+    /// Closes a connection. If it received an oversized frame, later connections allow large
+    /// frames.
     pub(crate) async fn hang_up(&mut self, mut link: Link) {
         while let Some(Some(event)) = link.events.next().now_or_never() {
             if let Event::Error(error) = event
@@ -193,7 +194,8 @@ impl Dialer {
         link.close().await;
     }
 
-    /// Records that an operation on a connection failed, and logs it, but an outage not often.
+    /// Records a failed operation and logs it, rate-limited so that an outage does not fill the
+    /// log.
     pub(crate) fn note_failure(&mut self, error: &BrokerError) {
         self.set_error(error);
         if self.failure_log.note(Instant::now()) != Report::Nothing {
@@ -244,7 +246,8 @@ impl Dialer {
         }
     }
 
-    /// Makes one attempt at the host at `address`, to which another connection already leads.
+    /// Makes one attempt at the host with index `address`, to reach the same broker node as an
+    /// existing connection.
     pub(crate) async fn dial_once_at(
         &mut self,
         address: usize,
@@ -316,7 +319,7 @@ pub(crate) async fn connect(
     }
 }
 
-/// What a connection reports about itself.
+/// A change in the state of a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum LinkEvent {
     /// The broker accepts no messages: a memory or disk alarm.
@@ -330,9 +333,9 @@ pub(crate) enum LinkEvent {
 /// A connection and its events.
 pub(crate) struct Link {
     pub connection: Arc<Connection>,
-    /// The index of the broker's address that it leads to.
+    /// The index of the connected address in [`AmqpOptions::urls`].
     pub address: usize,
-    /// How much of its socket may be read.
+    /// Limits how much may be read from the socket.
     pub window: Arc<ReadWindow>,
     events: std::pin::Pin<Box<dyn Stream<Item = Event> + Send>>,
 }

@@ -1,7 +1,7 @@
 //! Errors of broker operations, and the meaning of the broker's replies.
 //!
-//! Invariant: pure. A reply is not interpreted as permanent if RabbitMQ, 3.10 to 4, also sends it
-//! for a transient condition.
+//! Invariant: this module is pure. A reply is never treated as permanent if any RabbitMQ version
+//! from 3.10 to 4 also sends it for a transient condition.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ pub(crate) enum BrokerError {
         limit.as_secs()
     )]
     QueueTimeout { queue: String, limit: Duration },
-    /// The operation was not done; the text gives the reason.
+    /// Any other failure; the text gives the reason.
     #[error("{0}")]
     Undone(String),
 }
@@ -43,12 +43,13 @@ impl From<lapin::Error> for BrokerError {
 }
 
 impl BrokerError {
-    /// The operation was not done for the reason `why`.
+    /// Creates an error with the message `why`.
     pub(crate) fn undone(why: impl Into<String>) -> Self {
         Self::Undone(why.into())
     }
 
-    /// Names the queue in a timeout, which has no text of the broker that would.
+    /// Adds the queue's name to a timeout, where there is no reply from the broker to name the
+    /// queue.
     pub(crate) fn of_queue(self, queue: &str) -> Self {
         match self {
             Self::Timeout(limit) => Self::QueueTimeout {
@@ -63,7 +64,7 @@ impl BrokerError {
         matches!(self, Self::Timeout(_) | Self::QueueTimeout { .. })
     }
 
-    /// The broker's refusal, if it refused.
+    /// Returns the AMQP error that the broker replied with, if any.
     pub(crate) fn refusal(&self) -> Option<&AMQPError> {
         match self {
             Self::Lapin(error) => match error.kind() {
@@ -87,10 +88,11 @@ impl BrokerError {
         Some(refusal.get_message().as_str())
     }
 
-    /// The kind of the missing object, if the broker reports one. The reply code is the same if
-    /// the broker cannot tell: for a queue whose node is down, or whose process crashed, was
-    /// stopped, is being demoted or does not answer in time. None of these is a loss, and all are
-    /// transient.
+    /// Returns the kind of object that the broker reports as nonexistent, if any.
+    ///
+    /// The reply code alone is not enough. The broker also sends `NOT_FOUND` for a queue whose node
+    /// is down, or whose process crashed, was stopped, is being demoted or timed out. These
+    /// conditions are transient and lose no data.
     pub(crate) fn missing(&self) -> Option<Missing> {
         let text = self.text_of(AMQPSoftError::NOTFOUND)?;
         if text.starts_with(NO_QUEUE) {
@@ -107,10 +109,10 @@ impl BrokerError {
         self.is(AMQPSoftError::NOTFOUND) && self.missing().is_none()
     }
 
-    /// Whether the broker has an object of that name with other properties, or cannot have it: a
-    /// retry cannot succeed. A reached limit of the virtual host, as in "cannot declare queue 'q':
-    /// queue limit in vhost '/' (3) is reached", has the same code but does not count, because an
-    /// operator can raise it.
+    /// Whether a declaration failed permanently, because the object exists with different
+    /// properties or the broker cannot create it. Hitting a virtual host's limit ("cannot declare
+    /// queue 'q': queue limit in vhost '/' (3) is reached") has the same reply code but is
+    /// excluded, because an operator can raise the limit.
     pub(crate) fn is_of_other_arguments(&self) -> bool {
         // RabbitMQ truncates long texts, so the end may be missing.
         let is_of_a_limit = |text: &str| {
@@ -121,7 +123,7 @@ impl BrokerError {
         text.is_some_and(|text| !is_of_a_limit(text))
     }
 
-    /// Explains an error that [is of other arguments](Self::is_of_other_arguments).
+    /// Explains a [declaration conflict](Self::is_of_other_arguments) to the operator.
     pub(crate) fn against_settings(&self) -> String {
         format!(
             "queues or exchanges on the broker do not match the settings; check --queue-type, \
@@ -129,8 +131,9 @@ impl BrokerError {
         )
     }
 
-    /// The broker's `max_message_size` in bytes, if it refused a larger message, by 3.10 to 4:
-    /// "PRECONDITION_FAILED - message size 70000 is larger than configured max size 65536".
+    /// Returns the broker's `max_message_size` in bytes, if this error rejects a larger message.
+    /// RabbitMQ 3.10 to 4 reply: "PRECONDITION_FAILED - message size 70000 is larger than
+    /// configured max size 65536".
     pub(crate) fn message_bytes_max(&self) -> Option<usize> {
         let text = self.text_of(AMQPSoftError::PRECONDITIONFAILED)?;
         let (_, sizes) = text.split_once(TOO_LARGE)?;
@@ -145,7 +148,7 @@ pub(crate) enum Missing {
     Exchange,
 }
 
-/// A refusal of the broker.
+/// Builds the error for a broker reply with this code and text.
 #[cfg(test)]
 pub(crate) fn refusal(code: u16, text: &str) -> BrokerError {
     let error = AMQPError::from_id(code, text.into()).expect("a code of AMQP");
@@ -165,7 +168,7 @@ mod tests {
         refusal(code, text).is_out_of_reach()
     }
 
-    /// The texts are those of RabbitMQ 3.10 to 4.
+    /// The reply texts come from RabbitMQ 3.10 to 4.
     #[test]
     fn only_what_the_broker_has_no_record_of_is_missing() {
         let queue = "NOT_FOUND - no queue 'h.items.0.c1' in vhost '/'";

@@ -1,8 +1,7 @@
-//! Rate limiting of log messages about repeated failures of broker operations, and advice for
-//! failures that last.
+//! Rate-limits log messages about repeated broker failures, and adds advice if they persist.
 //!
-//! Invariant: pure except for logging. An outage does not fill the log, and a failure that does not
-//! pass without an operator is logged with what to do.
+//! Invariant: logging is the only side effect. An outage does not fill the log, and a failure that
+//! needs an operator is logged with instructions.
 
 use std::time::Duration;
 
@@ -12,8 +11,8 @@ use tokio::time::Instant;
 use super::error::BrokerError;
 use headcount_model::CounterName;
 
-/// How long operations must fail before the failure counts as one that only an operator can end:
-/// longer than the restart of a node, or the election of new leaders.
+/// How long operations must keep failing before an operator is assumed to be needed. Longer than a
+/// broker node's restart or a leader election.
 const STUCK_AFTER: Duration = Duration::from_secs(20);
 
 /// A series of failures without a success between them.
@@ -27,11 +26,11 @@ pub(crate) struct FailureLog {
 /// What to log about a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Report {
-    /// Nothing, because it was logged already.
+    /// Log nothing: the failure was logged before.
     Nothing,
-    /// That the operation failed.
+    /// Log that the operation failed.
     Failure,
-    /// That it has failed for long, the possible cause, and what to do.
+    /// Log that the failure persists, with the likely cause and remedy.
     Stuck,
 }
 
@@ -50,7 +49,7 @@ impl FailureLog {
         }
     }
 
-    /// Counts a failure of a broker operation for a counter that consumes, and logs it.
+    /// Counts and logs a failed broker operation of a counter's consumer.
     pub(crate) fn log_consuming(
         &mut self,
         error: &BrokerError,
@@ -75,13 +74,13 @@ impl FailureLog {
     }
 }
 
-/// Whether an operation may have failed because a queue has lost its members: the broker replies
-/// "internal error", or "not found" although it knows the queue, or not at all.
+/// Whether the error suggests that a quorum queue has lost its members: an internal error, "not
+/// found" for a queue that the broker knows, or a timeout.
 fn may_lack_members(error: &BrokerError) -> bool {
     error.is(AMQPHardError::INTERNALERROR) || error.is_out_of_reach() || error.is_timeout()
 }
 
-/// What to do about the queues of counters that the broker cannot reach.
+/// Returns repair instructions for the unavailable queues of `counters`.
 pub(crate) fn remake_advice<'a>(
     counters: impl IntoIterator<Item = &'a CounterName>,
     prefix: &str,

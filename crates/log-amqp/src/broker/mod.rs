@@ -1,6 +1,6 @@
 //! Connections to RabbitMQ, the names of its objects, and the operations on them.
 //!
-//! Invariant: nothing here decides about a loss; it reports what the broker has.
+//! Invariant: this module only reports the broker's state, and never decides that data was lost.
 
 #[cfg(feature = "tls")]
 mod addresses;

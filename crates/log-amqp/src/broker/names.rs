@@ -2,21 +2,23 @@
 //!
 //! Invariant: an item queue never expires, drops or limits anything, and has one active consumer.
 //!
-//! A marker is a durable exchange to which nothing is published. Its existence is a durable fact.
+//! A marker is a durable exchange to which nothing is published. Its existence serves as a
+//! persistent flag.
 
 use lapin::types::{AMQPValue, FieldTable};
 
 use crate::options::{AmqpOptions, QueueType};
 use headcount_model::{CounterName, Partition};
 
-/// How often a delivery may be returned before the broker drops it. Without a value, RabbitMQ 3.10
-/// does not limit this, but 4.x uses 20; -1 drops a delivery at its first redelivery on 3.10.
+/// How often a message may be requeued before the broker drops it; effectively unlimited. The
+/// default is unlimited on RabbitMQ 3.10 but 20 on 4.x, and with -1, 3.10 drops a message at its
+/// first redelivery.
 const DELIVERY_LIMIT: i64 = 1_000_000_000;
-/// How long a queue waits for a consumer on an unreachable broker node before its deliveries go to
-/// the next consumer, in milliseconds. The default of RabbitMQ 4.3 is a minute: nobody has these
-/// deliveries then, and later ones overtake them. Earlier releases ignore this and never wait.
+/// How long a queue waits for a consumer on an unreachable broker node before redelivering its
+/// messages, in milliseconds. RabbitMQ 4.3 defaults to a minute, during which later messages
+/// overtake the held ones. Earlier releases ignore this argument and never wait.
 const DISCONNECTED_TIMEOUT_MS: i64 = 0;
-/// A fact that the broker stores.
+/// A persistent flag on the broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Marker {
     /// The bootstrap is complete: items may be published.
@@ -31,17 +33,18 @@ pub(crate) enum Marker {
     Replaced,
     /// The counter was removed; its name cannot be used again.
     Removed(CounterName),
-    /// Only what is signed with the cluster's secret is believed.
+    /// Nodes trust only announcements that are signed with the cluster's secret.
     Sealed,
-    /// The secret with this name is one of the cluster.
+    /// The cluster accepts the secret with this name.
     SealedBy(String),
-    /// The cluster has several partitions, or this is one of them: see `identity::layout`.
+    /// The prefix belongs to a partitioned cluster or to one of its partitions: see
+    /// `identity::layout`.
     Partitions,
     /// Batches may have this format version: see `identity::formats`.
     Format(u8),
 }
 
-/// The names that derive from the prefix of the options.
+/// Builds the names of queues and exchanges from the configured prefix.
 #[derive(Debug, Clone)]
 pub(crate) struct Names {
     prefix: String,
@@ -83,7 +86,7 @@ impl Names {
         format!("{}.generation-lock.{counter}", self.prefix)
     }
 
-    /// The queue whose consumers inspect the generation queue.
+    /// An empty queue that a process consumes to signal that it is inspecting the generation queue.
     pub(crate) fn inspections(&self, counter: &CounterName) -> String {
         format!("{}.generation-looks.{counter}", self.prefix)
     }
@@ -127,7 +130,7 @@ pub(super) fn queue_arguments(queue_type: QueueType) -> FieldTable {
     arguments
 }
 
-/// The arguments of a queue that drops nothing, however often its messages are returned.
+/// The arguments of a queue that never drops a message, however often the message is requeued.
 pub(crate) fn lasting_arguments(queue_type: QueueType) -> FieldTable {
     let mut arguments = FieldTable::default();
     let mut insert = |name: &str, value| {

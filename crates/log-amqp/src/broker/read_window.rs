@@ -1,7 +1,7 @@
-//! Backpressure on the socket of a connection that consumes.
+//! Backpressure on the socket of a consumer's connection. RabbitMQ limits only the number of
+//! deliveries, not their size, and lapin buffers everything it reads.
 //!
-//! Invariant: once limited, a socket is read no further than the window, and one read. RabbitMQ
-//! limits deliveries by their number only, and lapin buffers all that it reads.
+//! Invariant: once a limit is set, reading overshoots the window by at most one `read` call.
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
@@ -14,7 +14,7 @@ use std::{
 use futures_util::task::AtomicWaker;
 use tokio::sync::Notify;
 
-/// What is read before the consumer must ask for more, in bytes.
+/// How many bytes may be read before the consumer must renew the window.
 const WINDOW_BYTES: usize = 2 << 20;
 
 const UNLIMITED: usize = usize::MAX;
@@ -23,7 +23,7 @@ const UNLIMITED: usize = usize::MAX;
 #[derive(Debug)]
 pub(crate) struct ReadWindow {
     left_bytes: AtomicUsize,
-    /// Whether nobody will renew it.
+    /// Whether the connection's owner is gone, so that the window will never be renewed.
     is_abandoned: AtomicBool,
     reader: AtomicWaker,
     exhausted: Notify,
@@ -46,7 +46,7 @@ impl ReadWindow {
         self.set(WINDOW_BYTES);
     }
 
-    /// Ends the limit.
+    /// Removes the limit.
     pub(crate) fn lift(&self) {
         self.set(UNLIMITED);
     }
@@ -56,8 +56,8 @@ impl ReadWindow {
         self.reader.wake();
     }
 
-    /// Lets reads fail once the window is exhausted. They would wait for ever, and keep the socket
-    /// and its deliveries.
+    /// Makes reads fail once the window is exhausted. Otherwise they would block forever, keeping
+    /// the socket open and its deliveries unacknowledged.
     pub(crate) fn abandon(&self) {
         self.is_abandoned.store(true, SeqCst);
         self.reader.wake();
@@ -75,7 +75,8 @@ impl ReadWindow {
     }
 }
 
-/// The side of the socket. Without TLS, lapin has the socket itself.
+/// The methods that the socket calls. Without the `tls` feature, lapin owns the socket and they are
+/// unused.
 #[cfg(any(feature = "tls", test))]
 impl ReadWindow {
     /// Ready when the socket may be read.
@@ -90,7 +91,7 @@ impl ReadWindow {
         }
     }
 
-    /// Counts what was read.
+    /// Subtracts the bytes that were read from the window.
     pub(crate) fn spend(&self, bytes: usize) {
         let less = |left: usize| (left != UNLIMITED).then(|| left.saturating_sub(bytes));
         let before = self.left_bytes.fetch_update(SeqCst, SeqCst, less);

@@ -22,21 +22,21 @@ use headcount_model::CounterName;
 
 /// The interval at which a lock held by another connection is tried again.
 const LOCK_INTERVAL: Duration = Duration::from_millis(250);
-/// The longest wait for a lock: longer than the broker needs to close a connection that hangs.
+/// Timeout for acquiring a lock. Longer than the broker needs to close a hung holder's connection.
 const LOCK_MAX: Duration = Duration::from_secs(60);
 
 /// How long a delivery may stay unacknowledged: 24 days. On RabbitMQ 4.3 this overrides the
-/// broker's `consumer_timeout` and policies. That release ends a late consumer with `basic.cancel`,
-/// which is also the only sign of a queue that somebody deleted and declared again. A timeout would
-/// gain nothing: no other consumer could take the delivery.
+/// broker's `consumer_timeout` and policies. That release cancels a slow consumer with
+/// `basic.cancel`, which is also the only sign that a queue was deleted and redeclared. A shorter
+/// timeout would gain nothing, because no other consumer could take the delivery.
 const CONSUMER_TIMEOUT_MS: i64 = i32::MAX as i64;
 
-/// Operations on the broker over one connection. A refusal closes the channel, so each operation
-/// asks for an open one.
+/// Runs broker operations over one connection. An AMQP error closes the channel, so each operation
+/// reopens the channel if necessary.
 pub(crate) struct Broker {
     pub names: Names,
     pub options: Arc<AmqpOptions>,
-    /// The index of the broker's address that the connection leads to.
+    /// The index of the connected address in [`AmqpOptions::urls`].
     pub address: usize,
     /// How much of the connection's socket may be read.
     pub window: Arc<ReadWindow>,
@@ -56,7 +56,7 @@ impl Broker {
         }
     }
 
-    /// The same connection, with a channel of its own.
+    /// Returns another handle to the same connection, with a separate channel.
     pub(crate) fn again(&self) -> Self {
         Self {
             names: self.names.clone(),
@@ -118,7 +118,7 @@ impl Broker {
         timed(channel.exchange_delete(name.into(), ExchangeDeleteOptions::default())).await
     }
 
-    /// Declares an exchange like that of a marker, with arguments.
+    /// Declares a durable fanout exchange with `arguments`.
     pub(crate) async fn declare_with(
         &mut self,
         name: &str,
@@ -154,7 +154,8 @@ impl Broker {
                 return Ok(true);
             }
         }
-        // Somebody may have deleted `started`. A queue that fails exists.
+        // The `started` marker may have been deleted, so check the generation queue too. An error
+        // counts as an existing queue.
         let queue = self.names.generation(counter);
         Ok(!matches!(self.messages(&queue).await, Ok(None)))
     }
@@ -204,8 +205,8 @@ impl Broker {
         timed_on(name, channel.queue_declare(name.into(), options, arguments)).await
     }
 
-    /// Starts to consume a queue on a channel of its own, with at most `prefetch` deliveries in
-    /// flight. Deliveries that are not acknowledged return to their place with the channel.
+    /// Starts a consumer on a new channel, with at most `prefetch` deliveries in flight.
+    /// Unacknowledged deliveries are requeued when the channel closes.
     pub(crate) async fn consume(
         &self,
         queue: &str,
@@ -235,8 +236,8 @@ impl Broker {
         Ok(true)
     }
 
-    /// Declares the exchanges for items; existing ones stay. The caller must bind all queues that
-    /// it knows: a new exchange confirms what is published to it even without bound queues.
+    /// Declares any missing item exchanges. The caller must then bind all known queues, because an
+    /// exchange without bindings still confirms messages.
     pub(crate) async fn declare_items(&mut self) -> Result<(), BrokerError> {
         for partition in self.options.partitioning.all() {
             let exchange = self.names.items(partition);
@@ -299,12 +300,13 @@ impl Broker {
         Ok(found(deleted.await)?.map_or(0, u64::from))
     }
 
-    /// Waits for the lock on declaring and removing. It ends with the connection of its holder.
+    /// Acquires the lock that serializes declaring and removing queues.
     pub(crate) async fn lock(&mut self) -> Result<(), BrokerError> {
         self.lock_by(self.names.founding_lock()).await
     }
 
-    /// Waits for the lock of this name. It also ends with the connection of its holder.
+    /// Acquires the lock `name`. A lock is an exclusive queue, so the broker releases it when the
+    /// holder's connection closes.
     pub(crate) async fn lock_by(&mut self, name: String) -> Result<(), BrokerError> {
         let locked = async {
             while !self.try_lock(&name).await? {
@@ -316,7 +318,7 @@ impl Broker {
         locked.unwrap_or(Err(BrokerError::Timeout(LOCK_MAX)))
     }
 
-    /// Takes the lock of this name; false while another connection holds it.
+    /// Tries to acquire the lock `name`. Returns false if another connection holds it.
     async fn try_lock(&mut self, name: &str) -> Result<bool, BrokerError> {
         let exclusive = QueueDeclareOptions::exclusive();
         match self.declare(name, exclusive, FieldTable::default()).await {
@@ -326,7 +328,7 @@ impl Broker {
         }
     }
 
-    /// Releases the lock.
+    /// Releases the lock acquired by [`Self::lock`].
     pub(crate) async fn unlock(&mut self) -> Result<(), BrokerError> {
         self.unlock_by(self.names.founding_lock()).await
     }
@@ -344,7 +346,7 @@ fn durable() -> ExchangeDeclareOptions {
     }
 }
 
-/// The result, or none when the broker reports that the object is missing.
+/// Converts the broker's error for a nonexistent object into `None`.
 fn found<T>(answer: Result<T, BrokerError>) -> Result<Option<T>, BrokerError> {
     match answer {
         Ok(found) => Ok(Some(found)),

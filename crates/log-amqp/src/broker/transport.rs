@@ -3,7 +3,7 @@
 //! Invariant: nothing is sent to a broker over `amqps://` before it has proved its identity with a
 //! certificate that the system or the given authorities vouch for.
 //!
-//! lapin offers TLS of its own, but with it come fifty crates that read PKCS #12 key stores.
+//! lapin's own TLS support is not used, because it pulls in fifty crates for PKCS #12 key stores.
 
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
@@ -36,9 +36,9 @@ use super::addresses::{of_socket, reach, within};
 use super::error::BrokerError;
 use super::read_window::ReadWindow;
 
-/// Opens a connection. Over `amqps://` it trusts the system's certificate authorities and
-/// `authorities`, certificates in PEM. Each address of the host has `limit`. The future is boxed,
-/// so that lapin's code, which is generic over the sockets, is compiled in this crate only.
+/// Opens a connection. For `amqps://`, trusts the PEM certificates in `authorities` in addition to
+/// the system's. `limit` is the timeout for each address of the host. The future is boxed so that
+/// lapin's generic code is compiled in this crate only.
 pub(super) fn open(
     uri: AMQPUri,
     properties: ConnectionProperties,
@@ -113,7 +113,7 @@ fn tls_config(authorities: &str) -> io::Result<Arc<ClientConfig>> {
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?
-        // This is how rustls takes a verifier; it does verify.
+        // rustls requires `dangerous()` for any custom verifier. Certificates are still verified.
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier))
         .with_no_client_auth();
@@ -170,7 +170,7 @@ impl AsyncWrite for Windowed {
     }
 }
 
-/// What carries AMQP frames.
+/// A TCP or TLS stream.
 trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}

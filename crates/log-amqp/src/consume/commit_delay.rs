@@ -1,28 +1,29 @@
-//! How long a delivery may wait to share its commit and acknowledgement with later ones. Meanwhile
-//! the queue still holds the batch, and a read that needs it causes the commit.
+//! How long a delivery may wait to share a commit and an ack with later deliveries. The queue still
+//! holds the batch meanwhile, and a read that needs the batch triggers the commit.
 //!
-//! Invariant: many partitions do not make commits small, unless the broker would otherwise have to
-//! hold back deliveries.
+//! Invariant: the delay grows with the number of partitions to keep commits large, but shrinks
+//! before the prefetch limit would stall deliveries.
 
 use std::time::Duration;
 
-/// The delay for each partition of the cluster, and the whole delay when the prefetch runs out.
+/// The delay per partition of the cluster. Also the total delay once over half the prefetch is
+/// used.
 const DELAY_EACH: Duration = Duration::from_millis(5);
 /// The delay with few partitions. Each commit costs an fsync, and its acknowledgement costs the
 /// broker another.
 const DELAY_MIN: Duration = Duration::from_millis(25);
-/// The longest delay. Reads that do not wait can be older by so much.
+/// The longest delay, and so the staleness that the delay can add to reads that do not wait.
 const DELAY_MAX: Duration = Duration::from_millis(100);
 
 /// The delay of one counter.
 pub(super) struct CommitDelay {
     longest: Duration,
-    /// The most unacknowledged batches with which that delay applies.
+    /// Maximum unacknowledged batches for which `longest` applies.
     unacknowledged_max: usize,
 }
 
 impl CommitDelay {
-    /// The delay in a cluster with so many `partitions`, for a consumer with this `prefetch`.
+    /// Computes the delay from the cluster's number of `partitions` and the consumer's `prefetch`.
     pub(super) fn new(partitions: u16, prefetch: u16) -> Self {
         Self {
             longest: (DELAY_EACH * u32::from(partitions)).clamp(DELAY_MIN, DELAY_MAX),
@@ -31,7 +32,7 @@ impl CommitDelay {
         }
     }
 
-    /// The delay from now on, while so many `batches` are not acknowledged.
+    /// Returns the delay to use while `batches` batches are unacknowledged.
     pub(super) fn with_unacknowledged(&self, batches: usize) -> Duration {
         if batches <= self.unacknowledged_max {
             self.longest

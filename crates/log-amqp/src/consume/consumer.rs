@@ -1,10 +1,9 @@
-//! The consuming end of a counter. It collects what the session with the broker delivers, for the
-//! counter's task.
+//! The consumer side of the log, which buffers a session's deliveries for the counter's task.
 //!
-//! Invariant: an acknowledgement covers what was returned up to its tag, and nothing returned
-//! later. Each partition has its own channel, and per partition one delivery tag of the broker is
-//! acknowledged. After a refusal, nothing from an earlier session is returned: it arrives again
-//! from the queue, behind what was refused.
+//! Invariant: an ack covers everything handed to the counter up to its tag, and nothing later. Each
+//! partition has its own channel and gets one cumulative ack. After the counter refuses a delivery,
+//! buffered deliveries from earlier sessions are dropped, and the broker redelivers them after the
+//! refused one.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -23,14 +22,14 @@ use headcount_log::{Delivered, Deliveries, Delivery, DeliveryError, DeliveryTag,
 use headcount_model::{Batch, CounterName, Partition};
 use headcount_runtime::supervisor::{Ended, Task};
 
-/// The most batches returned at once; they share a commit.
+/// Maximum batches in one delivery; they share a commit.
 const BATCHES_MAX: usize = 256;
-/// The most encoded bytes of batches returned at once; the first batch may exceed it.
+/// Maximum encoded bytes in one delivery. The first batch may exceed this limit.
 const BATCHES_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// The most entries that a session may pass before it waits.
+/// The capacity of the channel from the session.
 const OUTBOX_ITEMS_MAX: usize = 256;
 
-/// What is done when a delivery is acknowledged.
+/// The action to take when the counter acknowledges a delivery.
 enum Returned {
     /// Acknowledge to the broker the last batch of each partition.
     Batches {
@@ -41,27 +40,28 @@ enum Returned {
     Event(oneshot::Sender<()>),
 }
 
-/// The consuming end of a counter.
+/// A counter's consumer of the log.
 pub struct AmqpDeliveries {
     inbox: mpsc::Receiver<(u64, SessionItem)>,
     flow: watch::Sender<Flow>,
     waiting: VecDeque<SessionItem>,
     last: DeliveryTag,
     delay: CommitDelay,
-    /// What is not acknowledged yet, with the tag of the delivery that contained it.
+    /// The deliveries that the counter has received but not acknowledged, in tag order.
     returned: VecDeque<(DeliveryTag, Returned)>,
-    /// At most one entry for each unacknowledged delivery, which the prefetch limits.
+    /// Bounded by the prefetch: there is at most one entry per unacknowledged delivery.
     acks: mpsc::UnboundedSender<Acker>,
     status: watch::Receiver<ConsumerStatus>,
 }
 
 impl AmqpDeliveries {
-    /// Starts to connect and to run the startup protocol of counter `name`. Must be called on a
-    /// Tokio runtime, which runs its tasks; [`Deliveries::next`] may be called on another one.
+    /// Connects and runs the startup protocol of counter `name` in the background. Must be called
+    /// on a Tokio runtime, which runs the tasks; [`Deliveries::next`] may be called on another
+    /// runtime.
     ///
-    /// `store_status` returns the present status of the counter's store, and `nodes` the
-    /// announcements. Counter `name` must announce itself too, because an empty counter listens for
-    /// others until it has heard itself.
+    /// `store_status` returns the current status of the counter's store, and `nodes` provides the
+    /// announcements. The counter must announce itself too, because an empty counter waits for its
+    /// own announcement before it checks its peers.
     #[must_use]
     pub fn start(
         options: AmqpOptions,
@@ -78,7 +78,7 @@ impl AmqpDeliveries {
         let acknowledging = acknowledge_all(Arc::clone(&options), ackers);
         let acknowledging = supervisor.spawn(Task::Acknowledger, async {
             acknowledging.await;
-            // The owner of the deliveries is gone.
+            // The counter has stopped consuming.
             Ended::Done
         });
         let (flow, flowing) = watch::channel(Flow::default());
@@ -87,7 +87,7 @@ impl AmqpDeliveries {
         let running = session::run(session, flowing, acknowledging);
         supervisor.spawn(Task::Session, async {
             running.await;
-            // The owner of the deliveries is gone, or was given the reason why no more come.
+            // The counter has stopped consuming, or has been sent a fatal error.
             Ended::Done
         });
         Self {
@@ -102,13 +102,13 @@ impl AmqpDeliveries {
         }
     }
 
-    /// The state, and its changes.
+    /// Subscribes to the consumer's status.
     #[must_use]
     pub fn status(&self) -> watch::Receiver<ConsumerStatus> {
         self.status.clone()
     }
 
-    /// Keeps an entry, unless its round was given back.
+    /// Buffers `item`, unless the deliveries of its round have been requeued.
     fn keep(&mut self, round: u64, item: SessionItem) {
         let is_current = round == self.flow.borrow().round;
         // A failure is reported in any case, because only an operator can resolve it.
@@ -159,7 +159,7 @@ impl AmqpDeliveries {
     }
 }
 
-/// Whether a batch of `bytes` fits with the `taken` ones before it. The first always fits.
+/// Whether a batch of `bytes` fits into a delivery that has `taken` batches. The first always fits.
 fn fits(taken: usize, bytes_taken: usize, bytes: usize) -> bool {
     taken == 0 || taken < BATCHES_MAX && bytes_taken.saturating_add(bytes) <= BATCHES_BYTES_MAX
 }
@@ -176,7 +176,7 @@ impl Deliveries for AmqpDeliveries {
             if let Some(ready) = self.take_waiting() {
                 return ready.map(Some);
             }
-            // Cancel-safe: dropped while it waits, it has taken nothing.
+            // `recv` is cancel-safe, so dropping this future loses no item.
             match self.inbox.recv().await {
                 Some((round, item)) => self.keep(round, item),
                 None => return Ok(None),
@@ -210,8 +210,8 @@ impl Deliveries for AmqpDeliveries {
     }
 
     fn refuse(&mut self, _: DeliveryTag, _: &str) -> bool {
-        // Changes the flow before it drops senders that a session waits for, so that the session
-        // ends with this reason and no other.
+        // Update the flow before dropping the senders that the session waits on. Otherwise the
+        // session would mistake the refusal for a shutdown.
         self.flow.send_modify(|flow| {
             flow.round += 1;
             flow.is_paused = true;
@@ -237,8 +237,8 @@ impl Deliveries for AmqpDeliveries {
     }
 }
 
-/// Sends acknowledgements, so that a broker that reads them slowly does not delay the counter. If
-/// one fails, the broker redelivers.
+/// Sends acks from a separate task, so that a slow broker does not delay the counter. If an ack
+/// fails, the broker redelivers.
 async fn acknowledge_all(options: Arc<AmqpOptions>, mut ackers: mpsc::UnboundedReceiver<Acker>) {
     while let Some(acker) = ackers.recv().await {
         let all_before = BasicAckOptions { multiple: true };
@@ -264,7 +264,7 @@ mod tests {
         assert!(!fits(BATCHES_MAX, 0, 1));
     }
 
-    /// The sending end of a session, and deliveries that consume what it sends.
+    /// Returns a session's outbox and the consumer that is connected to it.
     fn connected() -> (Outbox, AmqpDeliveries) {
         let (sender, inbox) = mpsc::channel(OUTBOX_ITEMS_MAX);
         let deliveries = AmqpDeliveries {
@@ -280,7 +280,8 @@ mod tests {
         (Outbox::new(sender, 64), deliveries)
     }
 
-    /// Sends the report of a loss. Returns what is notified when a store has committed it.
+    /// Reports a possible loss. The returned receiver resolves once the store has committed the
+    /// loss.
     async fn report(outbox: &Outbox, why: &str) -> oneshot::Receiver<()> {
         let (remembered, committed) = oneshot::channel();
         let event = Delivered::PossibleLoss { why: why.into() };

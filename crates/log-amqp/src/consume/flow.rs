@@ -1,8 +1,8 @@
-//! The channel between a session and the counter's task: what the session passes, and how all of it
-//! is given back.
+//! The channel from a session to the counter's task, and the signal to requeue all unacknowledged
+//! deliveries. Each requeue starts a new *round*.
 //!
-//! Invariant: a delivery from before a give-back is never mistaken for its redelivery. The batches
-//! that wait are bounded in bytes, over all sessions.
+//! Invariant: a delivery from an earlier round is never mistaken for its redelivery. One byte limit
+//! bounds the buffered batches of all sessions.
 
 use std::sync::Arc;
 
@@ -12,18 +12,18 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use headcount_log::{Delivered, DeliveryError};
 use headcount_model::Batch;
 
-/// The most MiB of batches that wait for the counter's task: two commits. More would not keep it
-/// any busier, and the broker holds a backlog at no cost to the counter.
+/// Maximum MiB of batches buffered for the counter's task: enough for two commits. More would not
+/// raise throughput, and a backlog on the broker costs the counter nothing.
 const WAITING_MIB_MAX: u16 = 16;
 
-/// What a session passes to the consuming end.
+/// A message from a session to the counter's task.
 pub(super) enum SessionItem {
     /// A batch, the size of its encoding, and the handle to acknowledge it.
     Batch {
         batch: Arc<Batch>,
         bytes: usize,
         acker: Acker,
-        /// Its share of the bytes that may wait.
+        /// The batch's share of the buffer limit, released on drop.
         _reserved: OwnedSemaphorePermit,
     },
     /// An event of the log. `remembered` is notified when the counter's store has committed it.
@@ -38,7 +38,7 @@ pub(super) enum SessionItem {
 /// Whether a session may consume.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Flow {
-    /// How often all unacknowledged deliveries were given back.
+    /// Incremented each time all unacknowledged deliveries are requeued.
     pub(super) round: u64,
     /// Whether consuming is paused until the store has space.
     pub(super) is_paused: bool,
@@ -49,7 +49,7 @@ pub(super) struct Flow {
 pub(super) struct Outbox {
     pub(super) round: u64,
     sender: mpsc::Sender<(u64, SessionItem)>,
-    /// A permit for each KiB of batches that may wait, and their number.
+    /// One permit per free KiB of the buffer, out of `kib_max`.
     free_kib: Arc<Semaphore>,
     kib_max: u32,
 }
@@ -60,8 +60,8 @@ pub(super) struct Outbox {
 pub(super) struct Closed;
 
 impl Outbox {
-    /// Starts with the first round. Up to [`WAITING_MIB_MAX`], one MiB of batches may wait for each
-    /// delivery of the `prefetch`, which is their usual size at most.
+    /// Creates the outbox for round 0. The buffer holds one MiB per `prefetch` slot, since batches
+    /// are rarely larger, up to [`WAITING_MIB_MAX`].
     pub(super) fn new(sender: mpsc::Sender<(u64, SessionItem)>, prefetch: u16) -> Self {
         let kib_max = u32::from(prefetch.clamp(1, WAITING_MIB_MAX)) * 1024;
         Self {
@@ -72,7 +72,7 @@ impl Outbox {
         }
     }
 
-    /// Waits until a batch of `bytes` fits. One that exceeds the limit waits alone.
+    /// Reserves buffer space for a batch of `bytes`. An oversized batch reserves the whole buffer.
     pub(super) async fn reserve(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Closed> {
         let kib = bytes.div_ceil(1024).min(self.kib_max as usize) as u32;
         let reserved = Arc::clone(&self.free_kib).acquire_many_owned(kib).await;
@@ -106,7 +106,7 @@ pub(super) async fn flowing(flow: &mut watch::Receiver<Flow>) -> u64 {
     }
 }
 
-/// Waits until the deliveries of `round` are given back.
+/// Waits until the counter asks to requeue the deliveries of `round`.
 pub(super) async fn given_back(flow: &mut watch::Receiver<Flow>, round: u64) {
     if flow.wait_for(|flow| flow.round != round).await.is_err() {
         std::future::pending::<()>().await;

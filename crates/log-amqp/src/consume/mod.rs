@@ -1,4 +1,4 @@
-//! The consuming end: a counter's sessions with the broker, and their deliveries.
+//! The consumer side of the log: a counter's sessions with the broker, and their deliveries.
 //!
 //! Invariant: nothing is delivered before the store has committed a possible loss.
 

@@ -15,7 +15,7 @@ use crate::options::AmqpOptions;
 use crate::peers::{Nodes, Sighting};
 use headcount_model::CounterName;
 
-/// How long a peer may not know whether it has started before it counts as not started.
+/// How long to wait for a peer to report its `started` marker before assuming that it has none.
 const UNSURE_MAX: Duration = Duration::from_secs(30);
 
 /// Listens until counter `name` has heard itself, and then long enough to hear all others.

@@ -1,11 +1,11 @@
-//! Renewal of the generation that a counter's store and its queue hold.
+//! Periodically replaces the generation that a counter's store and generation queue share.
 //!
 //! Invariant: at every moment the queue holds the generation that the store remembers. A new
 //! generation is confirmed by the queue before the store commits it, and the old one is removed
 //! after that commit.
 //!
-//! Renewals publish over a connection that nothing else uses: a broker that is short of memory or
-//! disk stops to read from a publishing connection, and does not even read that it was closed.
+//! Renewals publish over a dedicated connection. During a memory or disk alarm, the broker stops
+//! reading from a connection that publishes, and does not even notice when it is closed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,10 +22,10 @@ use headcount_runtime::timers::TIMERS;
 
 /// The pause after a failed renewal.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
-/// The longest time that the first delivery of an incarnation waits for the first renewal, which
-/// takes two seconds if no node of the broker has a generation. If the data directory is restored
-/// from a copy made before this incarnation, the loss of what was acknowledged before that renewal
-/// is not detected.
+/// How long an incarnation's first delivery waits for the first renewal, which takes two seconds if
+/// no broker node has a generation. The wait matters if the data directory is later restored from a
+/// copy that predates this incarnation: losing the batches acknowledged before the first renewal
+/// would go undetected.
 const FIRST_RENEWAL_MAX: Duration = Duration::from_secs(3);
 
 /// Why a generation was not renewed.
@@ -41,7 +41,7 @@ enum RenewalError {
     Ended(#[from] Closed),
 }
 
-/// The generation that a store must commit before it consumes; none if it keeps its own.
+/// Returns the generation that the store must commit before consuming; `None` if nothing changes.
 pub(super) fn kept(keeps: Keeps) -> Result<Option<KeptGeneration>, BrokerError> {
     let (generation, is_placed) = match keeps {
         Keeps::Own => return Ok(None),
@@ -59,17 +59,16 @@ pub(super) struct Renewals {
     counter: CounterName,
     store_status: Arc<dyn Fn() -> StoreStatus + Send + Sync>,
     outbox: Outbox,
-    /// Over the connection that consumes.
+    /// A handle to the consumer's connection.
     broker: Broker,
     dialer: Dialer,
-    /// The connection that publishes. It stays open even if the broker has stopped to read from it,
-    /// because the broker would not read from another one either.
+    /// The publishing connection. Kept open while blocked, because a new one would be blocked too.
     link: Option<Link>,
     /// The pause before the next renewal.
     pause: Duration,
     /// The number of consumers of this incarnation on each queue.
     consumers_own: u32,
-    /// Whether the present failure was logged as a warning.
+    /// Whether the current series of failures has been logged as a warning.
     warned: bool,
 }
 
@@ -94,15 +93,15 @@ impl Renewals {
         }
     }
 
-    /// Makes a renewal before anything is consumed, within a limit: a broker that accepts no
-    /// messages must not keep a counter from emptying its queue.
+    /// Renews once before consuming starts. The attempt has a timeout, because a blocked broker
+    /// must not keep a counter from draining its queue.
     pub(crate) async fn before_consuming(&mut self) {
         self.consumers_own = 0;
         if !self.pause.is_zero() {
             return;
         }
         let renewed = tokio::time::timeout(FIRST_RENEWAL_MAX, self.renew()).await;
-        // If the queue does not exist, the next attempt finds that again.
+        // A missing queue can be ignored here, because the next attempt detects it again.
         let _ = renewed.map(|renewed| self.note(renewed));
     }
 
@@ -150,7 +149,7 @@ impl Renewals {
     async fn renew(&mut self) -> Result<(), RenewalError> {
         self.check_alone().await?;
         let generation = match (self.store_status)().generation {
-            // The generation that the store has committed to place.
+            // The store has committed this generation, which still has to be published.
             Some(kept) if !kept.is_placed => kept.generation,
             _ => draw()?,
         };
@@ -168,10 +167,10 @@ impl Renewals {
         Ok(keep_only(&mut self.broker, &self.counter, generation).await?)
     }
 
-    /// Fails if another consumer exists. Another process with the counter's name has its own
-    /// generation: replacing it would make that process's store look older than it is. The error
-    /// passes when that process or its connection ends, or when the other consumer was one of an
-    /// earlier incarnation.
+    /// Fails if the counter's queues have another consumer. A second process with the same counter
+    /// name has its own generation, and replacing that generation would make its store look like an
+    /// old copy. The error clears when the other consumer disconnects; it may just be left over
+    /// from an earlier incarnation.
     async fn check_alone(&mut self) -> Result<(), RenewalError> {
         for partition in self.broker.options.partitioning.all() {
             let queue = self.broker.names.queue(partition, &self.counter);
@@ -192,8 +191,8 @@ impl Renewals {
             None => {
                 let dialed = self.dialer.dial_once_at(self.broker.address).await;
                 let link = dialed.map_err(|(url, error)| RenewalError::Unreachable(url, error))?;
-                // With a generation, a node that lost its messages would look like one that has
-                // them. It may have taken the place of the node that this counter consumes from.
+                // This address may now lead to a broker node that lost its messages. Publishing a
+                // generation there would make that node appear to carry the cluster.
                 let mut there = Broker::new(Arc::clone(&self.broker.options), &link);
                 cluster_probe::refuse_isolated(&mut there).await?;
                 link
@@ -210,7 +209,7 @@ impl Renewals {
             publish(&mut link, &self.broker.options, &queue, message).await
         };
         if published == Ok(false) && self.broker.messages(&queue).await?.is_some() {
-            // The connection leads to another broker node than the connection that consumes.
+            // The publishing and consuming connections lead to different broker nodes.
             link.close().await;
             let why = "a broker node does not know the generation queue that another node has";
             return Err(BrokerError::undone(why).into());

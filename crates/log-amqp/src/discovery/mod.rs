@@ -1,6 +1,6 @@
-//! Sending and receiving announcements: of nodes, and of the cluster's partitions.
+//! Sends and receives announcements about nodes and about the cluster's partitioning.
 //!
-//! Invariant: in a sealed cluster, only what is signed with its secret is believed.
+//! Invariant: a sealed cluster trusts only announcements signed with its secret.
 
 pub(crate) mod presence;
 pub(crate) mod scheme_watch;

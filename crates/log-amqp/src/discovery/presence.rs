@@ -1,6 +1,6 @@
 //! Presence: every node announces itself, and receives the announcements of all others.
 //!
-//! Invariant: the last announcements are kept while the broker is away, and no count depends on
+//! Invariant: the latest announcements are kept during a broker outage, and no count depends on
 //! them.
 
 use std::convert::Infallible;
@@ -29,23 +29,23 @@ use crate::peers::conflicts::belongs;
 use crate::peers::{Announcement, Nodes, Role, Witnesses};
 use headcount_runtime::supervisor::Task;
 
-/// The number of announcement intervals to listen before silence counts.
+/// How many announcement intervals to listen for before a silent node is considered absent.
 pub(crate) const LISTEN_INTERVALS: u32 = 3;
-/// How long an announcement to a new node waits for others that are new too.
+/// Delays the extra announcement that greets a new node, so that one covers several new nodes.
 const INTRODUCTION_DELAY: Duration = Duration::from_millis(50);
 
 /// Announces this node and listens for announcements until it is dropped.
 pub struct Presence {
     nodes: watch::Receiver<Arc<Nodes>>,
     everybody: watch::Receiver<Arc<Nodes>>,
-    /// Since when it has been listening; none while it is not.
+    /// When the current subscription began; `None` while unsubscribed.
     listening: watch::Receiver<Option<Instant>>,
     tasks: Vec<JoinHandle<()>>,
 }
 
 impl Presence {
-    /// Announces this node as `node`, which must be a unique name, with what `announce` returns at
-    /// that moment. Must be called on a Tokio runtime, which runs its tasks.
+    /// Starts announcing this node under the unique name `node`, calling `announce` to build each
+    /// announcement. Must be called on a Tokio runtime, which runs the background tasks.
     #[must_use]
     pub fn start(
         options: AmqpOptions,
@@ -72,7 +72,7 @@ impl Presence {
         Self::listen(options, None).0
     }
 
-    /// Listens as the process with this life, if it announces itself.
+    /// Starts the listener. `life` is this process's incarnation id, or `None` if it only listens.
     fn listen(options: Arc<AmqpOptions>, life: Option<u64>) -> (Self, HeardPeers) {
         let (own, nodes) = watch::channel(Arc::<Nodes>::default());
         let (all, everybody) = watch::channel(Arc::<Nodes>::default());
@@ -104,14 +104,14 @@ impl Presence {
         (presence, heard_peers)
     }
 
-    /// Waits until it listens.
+    /// Waits until the subscription is active.
     pub(crate) async fn listening(&self) {
         let mut listening = self.listening.clone();
         // Does not fail: the task listens until this value is dropped.
         let _ = listening.wait_for(Option::is_some).await;
     }
 
-    /// Since when it has been listening without a break; none while it is not.
+    /// When the current, uninterrupted subscription began; `None` while unsubscribed.
     #[must_use]
     pub fn listening_since(&self) -> watch::Receiver<Option<Instant>> {
         self.listening.clone()
@@ -139,12 +139,12 @@ impl Drop for Presence {
     }
 }
 
-/// What the listener and the announcer of a node share.
+/// State shared by a node's listener and announcer.
 struct HeardPeers {
-    /// The lives that were heard, with the last number of each. It is marked as changed when there
-    /// is a new one.
+    /// The incarnations heard from, each with its latest announcement number. Only a new
+    /// incarnation notifies the receiver.
     heard: watch::Receiver<Vec<(u64, u64)>>,
-    /// The number of the last announcement.
+    /// The number of this node's latest announcement.
     number: Arc<AtomicU64>,
 }
 
@@ -162,7 +162,8 @@ async fn announce_always(options: Arc<AmqpOptions>, mut announcer: Announcer) ->
         let mut broker = Broker::new(Arc::clone(&options), &link);
         let announced = async {
             let here = cluster_probe::check(&mut broker, OnSilence::Ignore).await?;
-            // Other nodes would take it for one of them, and wait for its counters.
+            // A node with a conflicting layout must stay silent. Other nodes would treat it as a
+            // member and wait for its counters.
             if let Some(why) = layout::check(&mut broker).await? {
                 return Err(BrokerError::undone(why));
             }
@@ -200,8 +201,8 @@ impl Announcer {
         }
     }
 
-    /// Resolves when another node was heard for the first time. It learns that from the next
-    /// announcement, so that the two need not wait for an interval to meet.
+    /// Resolves shortly after a new node is first heard. Announcing right away lets that node
+    /// verify this one without waiting for a full interval.
     async fn is_introduced(&mut self) {
         if self.heard_peers.heard.changed().await.is_err() {
             pending::<()>().await;
@@ -260,7 +261,8 @@ async fn listen(
         let subscribed = async {
             let here = cluster_probe::check(&mut broker, OnSilence::Ignore).await?;
             if options.secret.is_some() {
-                // Before the first announcement is believed.
+                // The verifier must know whether the cluster is sealed before the first
+                // announcement arrives.
                 sealing::inspect(&mut broker).await?;
             }
             Ok::<_, BrokerError>((subscribe(&mut broker).await?, here))
@@ -270,7 +272,8 @@ async fn listen(
                 dialer.worked();
                 ready.send_replace(Some(Instant::now()));
                 let (mut bound, channel) = (broker.again(), subscription.channel);
-                // An operator's command concludes from silence, so it listens without a break.
+                // An operator's command treats silence as absence, so it must not interrupt its
+                // subscription to try another address.
                 let is_node = recorder.life.is_some();
                 let unheard = hears_no_coordinator(broker.again(), recorder.own.subscribe());
                 tokio::select! {
@@ -289,14 +292,14 @@ async fn listen(
     }
 }
 
-/// Where announcements are recorded.
+/// Verifies and records incoming announcements.
 struct Recorder {
     cluster_id: Option<String>,
     verifier: Verifier,
-    /// The life of this process, if it announces itself.
+    /// This process's incarnation id; `None` if it only listens.
     life: Option<u64>,
     own_number: Arc<AtomicU64>,
-    /// Whether the nodes that did not sign were forgotten, after the cluster was sealed.
+    /// Whether unsigned announcements have been discarded since the cluster was sealed.
     has_dropped_unsigned: bool,
     witnesses: Witnesses,
     heard: watch::Sender<Vec<(u64, u64)>>,
@@ -317,7 +320,7 @@ async fn record(mut consumer: Consumer, recorder: &mut Recorder) {
 }
 
 impl Recorder {
-    /// Records an announcement that is believed. It has listened since `since`.
+    /// Verifies an announcement and records it if valid. `since` is when the subscription began.
     fn receive(&mut self, bytes: &[u8], signature: Option<&[u8]>, since: Instant) {
         let now = Instant::now();
         let own_number = self.own_number.load(Ordering::Relaxed);
@@ -338,7 +341,8 @@ impl Recorder {
             Err(why) => return self.verifier.warn(why, bytes, now),
         };
         if message.announcement.is_signed {
-            // A machine that was restored with its memory continues with numbers that were used.
+            // A machine restored from a memory snapshot would reuse announcement numbers, so skip
+            // past the numbers that peers have seen.
             for (life, number) in &message.announcement.heard {
                 if Some(*life) == self.life {
                     self.own_number.fetch_max(*number, Ordering::Relaxed);
@@ -366,7 +370,7 @@ impl Recorder {
     }
 }
 
-/// Waits until `found` accepts the nodes, or forever if nobody listens any more.
+/// Waits until `found` returns true for the nodes. Never resolves if the listener stops first.
 pub(crate) async fn wait_for(
     nodes: &mut watch::Receiver<Arc<Nodes>>,
     found: impl FnMut(&Arc<Nodes>) -> bool,
@@ -381,8 +385,9 @@ pub(crate) fn has_coordinator(nodes: &Arc<Nodes>) -> bool {
     heard.any(|node| node.announcement.role == Role::Coordinator)
 }
 
-/// Resolves if no coordinator is heard at a node of the broker that may not carry the cluster. Then
-/// the names that would prove where the cluster is may be announced at another address.
+/// Resolves if no coordinator is heard and the connected broker node may be isolated. The caller
+/// should then try another address, where the counter names needed to locate the cluster may be
+/// announced.
 pub(super) async fn hears_no_coordinator(mut broker: Broker, nodes: watch::Receiver<Arc<Nodes>>) {
     tokio::time::sleep(broker.options.presence_interval * LISTEN_INTERVALS).await;
     let stays = broker.options.urls.len() < 2

@@ -1,11 +1,12 @@
-//! Coordinators announce how their cluster is divided, and nodes without such settings follow them
-//! (docs/adr/0024-nodes-follow-their-coordinators.md).
+//! Coordinators announce their cluster's *division* (partitions, replicas and counters), and nodes
+//! without these settings adopt it (docs/adr/0024-nodes-follow-their-coordinators.md).
 //!
-//! Invariant: a coordinator announces only a division that continues the layout on the broker. A
-//! node with the cluster's secret believes only what is signed with it.
+//! Invariant: a coordinator announces only a division that equals or extends the layout stored on
+//! the broker. A node with the cluster's secret trusts only signed announcements.
 //!
-//! These announcements have the exchange `<prefix>.partitions.presence`, because a node that does
-//! not know the number of partitions can't know the prefix of any. Unknown fields are ignored:
+//! These announcements use the exchange `<prefix>.partitions.presence`, because a node cannot
+//! derive any partition's prefix without knowing the number of partitions. Unknown fields are
+//! ignored:
 //!
 //! ```json
 //! {"version": 1, "partitions": 16, "replicas": 2, "placement": "balanced", "counters": "c1,+c2"}
@@ -33,9 +34,9 @@ use headcount_model::{CounterHistory, Division, FirstPlacement, Partitioning};
 use headcount_runtime::supervisor::Ended;
 
 const VERSION: u8 = 1;
-/// The most bytes of an announcement. The longest file with counters fits.
+/// Maximum size of an announcement; enough for the largest counters file.
 const DIVISION_BYTES_MAX: usize = 2 << 20;
-/// How long a node listens in vain before it subscribes again, at the next address if there is one.
+/// How long to wait for an announcement before resubscribing, at the next address if there is one.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 const NOT_FOUNDED: &str = "waiting for a coordinator to bootstrap the cluster";
@@ -45,12 +46,12 @@ const UNHEARD: &str = "no coordinator announces how this cluster is divided: sta
 const UNSIGNED: &str = "the division of this cluster is not signed with the secret of this node: \
                         name the file with the cluster's secret in cluster-secret-file";
 
-/// What a node that follows has learned about its cluster.
+/// The partitioning that a node has learned from its cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Heard {
-    /// It has one partition.
+    /// The cluster has one partition.
     One,
-    /// A coordinator has these settings.
+    /// The cluster has several partitions, and a coordinator announced this division.
     Several(Division),
 }
 
@@ -71,7 +72,7 @@ pub(crate) fn encode(division: &Division) -> Vec<u8> {
         placement: division.placement,
         counters: division.counters.to_string(),
     };
-    // Numbers and strings can always be written.
+    // Serializing numbers and strings cannot fail.
     serde_json::to_vec(&json).unwrap_or_default()
 }
 
@@ -87,8 +88,8 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Division> {
     })
 }
 
-/// A division as a counter keeps it in a file: a line with the announcement, and a line with the
-/// CRC-32 of that announcement as 8 hex digits.
+/// Encodes a division for a counter's file: one line with the announcement, and one line with the
+/// announcement's CRC-32 as 8 hex digits.
 #[must_use]
 pub fn division_to_keep(division: &Division) -> Vec<u8> {
     with_checksum(&encode(division))
@@ -99,14 +100,15 @@ fn with_checksum(json: &[u8]) -> Vec<u8> {
     [json, checksum.as_bytes()].concat()
 }
 
-/// Reads what [`division_to_keep`] wrote; `None` if it is damaged or of a later version.
+/// Decodes the output of [`division_to_keep`]; `None` if it is corrupt or has a later version.
 #[must_use]
 pub fn kept_division(bytes: &[u8]) -> Option<Division> {
     let json = bytes.split(|byte| *byte == b'\n').next()?;
     decode(json).filter(|_| with_checksum(json) == bytes)
 }
 
-/// The same connection with the names of these announcements. `prefix` is that of the cluster.
+/// Returns a handle to the same connection that uses the names for division announcements. `prefix`
+/// is the whole cluster's prefix.
 fn of_divisions(broker: &Broker, prefix: &str) -> Broker {
     let options = AmqpOptions {
         prefix: Names::of_prefix(prefix).marker(&Marker::Partitions),
@@ -117,8 +119,8 @@ fn of_divisions(broker: &Broker, prefix: &str) -> Broker {
     broker
 }
 
-/// Announces the division in the layout of `options`, which are those of the first partition and
-/// change with the counters.
+/// Keeps announcing the division in `options`. Pass the first partition's options, and update them
+/// when the membership changes.
 pub async fn announce_division(mut options: watch::Receiver<Arc<AmqpOptions>>) -> Infallible {
     let mut dialer = Dialer::new(Arc::clone(&options.borrow()), "announcing the division");
     loop {
@@ -145,7 +147,7 @@ async fn announce(broker: &mut Broker, dialer: &mut Dialer) -> Result<(), Broker
     let Some(layout) = &options.layout else {
         return std::future::pending().await;
     };
-    // Until then the broker may have no layout, and may yet refuse these settings.
+    // Before the bootstrap, the broker may have no layout and may still refuse these settings.
     while !broker.has(&Marker::Founded).await? {
         sleep(options.presence_interval).await;
     }
@@ -164,8 +166,8 @@ async fn announce(broker: &mut Broker, dialer: &mut Dialer) -> Result<(), Broker
     }
 }
 
-/// Reports how the cluster of `options` is divided, for as long as `heard` is received. Of one
-/// partition it reports once.
+/// Sends each announced division to `heard` until the receiver is dropped. For a single-partition
+/// cluster, sends [`Heard::One`] once.
 pub async fn hear_divisions(options: AmqpOptions, heard: mpsc::Sender<Heard>) -> Ended {
     let options = Arc::new(options);
     let mut dialer = Dialer::new(Arc::clone(&options), "following");
@@ -202,7 +204,8 @@ async fn listen(
             heard.closed().await;
             return Ok(());
         }
-        // If the user may not declare, that is probably why no coordinator has bootstrapped.
+        // This exposes a missing permission to declare, which would probably also be why no
+        // coordinator has bootstrapped the cluster.
         broker.declare_presence().await?;
         dialer.set_error(&BrokerError::undone(NOT_FOUNDED));
         cluster_probe::wait_or_move_on(&broker.options).await?;
@@ -211,12 +214,12 @@ async fn listen(
     loop {
         let division = next(&mut subscription.consumer, &divisions.options).await?;
         dialer.worked();
-        // A node that is busy hears the same again in a second.
+        // Dropping the announcement is safe, because it is repeated every second.
         let _ = heard.try_send(Heard::Several(division));
     }
 }
 
-/// Waits for the next announcement that is believed.
+/// Waits for the next trusted announcement.
 async fn next(consumer: &mut Consumer, options: &AmqpOptions) -> Result<Division, BrokerError> {
     let (deadline, mut why) = (Instant::now() + SILENCE_MAX, UNHEARD);
     while let Ok(Some(delivery)) = timeout_at(deadline, consumer.next()).await {

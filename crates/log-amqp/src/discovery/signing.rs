@@ -1,6 +1,6 @@
-//! The code with which an announcement is signed, and the header that carries it.
+//! Signs announcements with a message authentication code (MAC), which travels in a header.
 //!
-//! Invariant: a code is of the message's bytes and of the virtual host and prefix of its sender.
+//! Invariant: the MAC covers the message body and the sender's virtual host and prefix.
 
 use lapin::BasicProperties;
 use lapin::types::{AMQPValue, ByteArray, FieldTable};
@@ -8,16 +8,16 @@ use lapin::types::{AMQPValue, ByteArray, FieldTable};
 use crate::options::AmqpOptions;
 use headcount_auth::{ClusterSecret, Mac, Purpose};
 
-/// The header of a message with the code of its bytes.
+/// The message header that holds the MAC.
 const MAC_HEADER: &str = "headcount-mac";
 
-/// What signatures of announcements are bound to, so that those of one cluster are worth nothing in
-/// another one with the same secret.
+/// The scope that a signature is bound to, so that an announcement cannot be replayed in another
+/// cluster with the same secret.
 pub(super) fn scope(options: &AmqpOptions) -> String {
     format!("{}/{}", options.vhost(), options.prefix)
 }
 
-/// Whether `given` is the code of an announcement with these bytes in `scope`.
+/// Whether `given` is a valid MAC for `bytes` in `scope`.
 pub(super) fn is_signed(
     secret: &ClusterSecret,
     scope: &str,
@@ -28,7 +28,7 @@ pub(super) fn is_signed(
     given.is_some_and(|given| secret.has_signed(Purpose::Announcement, &message, &given))
 }
 
-/// The properties of a message with these bytes: their code, if the cluster has a secret.
+/// Returns the message properties for `bytes`, including the MAC if the cluster has a secret.
 pub(super) fn signed(options: &AmqpOptions, bytes: &[u8]) -> BasicProperties {
     let Some(secret) = &options.secret else {
         return BasicProperties::default();
@@ -43,7 +43,7 @@ pub(super) fn signed(options: &AmqpOptions, bytes: &[u8]) -> BasicProperties {
     BasicProperties::default().with_headers(headers)
 }
 
-/// The code with which a message was signed.
+/// Extracts the MAC from a message's headers.
 pub(super) fn signature(properties: &BasicProperties) -> Option<&[u8]> {
     let headers = properties.headers().as_ref()?;
     match headers.inner().get(MAC_HEADER)? {

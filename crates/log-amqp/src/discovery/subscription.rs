@@ -1,6 +1,6 @@
-//! The subscription through which a node hears announcements.
+//! The subscription through which a node receives announcements.
 //!
-//! Invariant: a node that would hear nothing any more notices it within [`BIND_INTERVAL`].
+//! Invariant: a broken subscription is detected within [`BIND_INTERVAL`].
 
 use std::time::Duration;
 
@@ -11,21 +11,21 @@ use lapin::{Channel, Consumer};
 use crate::broker::connection::random;
 use crate::broker::{Broker, BrokerError, timed};
 
-/// The most announcements that the broker sends ahead: strangers may publish long ones faster than
-/// they are ignored.
+/// The prefetch for announcements. Kept small, because an untrusted publisher could send large
+/// messages faster than they are discarded.
 const ANNOUNCEMENTS_MAX: u16 = 4;
-/// How often a node checks that it would hear announcements.
+/// How often the queue is rebound to check the subscription.
 const BIND_INTERVAL: Duration = Duration::from_secs(10);
 
-/// What a node hears announcements through.
+/// A consumer on this connection's announcement queue.
 pub(super) struct Subscription {
     pub consumer: Consumer,
     pub channel: Channel,
     pub queue: ShortString,
 }
 
-/// Binds the queue for announcements again and again, until that fails. If its exchange is deleted,
-/// or the broker forgets the queue, no consumer is told.
+/// Rebinds the announcement queue periodically, and returns the first error. The broker does not
+/// notify consumers when the exchange is deleted or the broker loses track of the queue.
 pub(super) async fn stay_bound(
     broker: &mut Broker,
     channel: &Channel,
@@ -58,8 +58,7 @@ async fn bind(
 pub(super) async fn subscribe(broker: &mut Broker) -> Result<Subscription, BrokerError> {
     let channel = broker.fresh_channel().await?;
     let options = QueueDeclareOptions::exclusive().auto_delete();
-    // The name has the prefix because a user with the least rights may not use the names that
-    // RabbitMQ generates.
+    // Use a prefixed name, because a least-privilege user may not access server-named queues.
     let queue: ShortString = broker.names.presence_queue(random()).into();
     timed(channel.queue_declare(queue.clone(), options, FieldTable::default())).await?;
     bind(broker, &channel, &queue).await?;

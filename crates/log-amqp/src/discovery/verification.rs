@@ -1,17 +1,17 @@
-//! Which announcements a node believes.
+//! Authenticates announcements and protects against replays.
 //!
-//! Invariant: in a sealed cluster, only a process that knows the cluster's secret changes what a
-//! node knows of others, and each of its announcements does so at most once.
+//! Invariant: in a sealed cluster, only a process with the cluster's secret can change a node's
+//! view of its peers, and each announcement takes effect at most once.
 //!
-//! Whoever may publish on the broker can send announcements, and can repeat recorded ones. So an
-//! announcement is signed, and its number grows within a life. That alone would not tell a process
-//! that runs from the recorded messages of an earlier one, which may name an address that somebody
-//! else has now. Clocks jump, so no time helps. Instead, each announcement lists whom its node has
-//! heard: a process that has heard this one runs now, and the two have *met*.
+//! Anyone who can publish on the broker can forge or replay announcements. Announcements are
+//! therefore signed, and numbered within each incarnation. That still allows replaying the messages
+//! of a dead process, whose address may now belong to someone else. Timestamps would not help,
+//! because clocks jump. Instead, each announcement lists the incarnations that the sender has heard
+//! from. A sender that lists the receiver must be running now, and the two have *met*.
 //!
-//! A node asks nothing of a counter that it has not met, and does not end because of a node that it
-//! has not met. Whatever could make an answer inexact if it is ignored is believed of all: a
-//! process that runs may fail to hear this one.
+//! A node never queries an unmet counter, and never exits over a conflict with an unmet node.
+//! Information that exact answers depend on is accepted even from unmet nodes, because a live
+//! process may fail to receive this node's announcements.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -24,44 +24,44 @@ use crate::peers::Announcement;
 use crate::peers::announcement::{AnnouncementMessage, LIVES_FOR, read};
 use headcount_auth::ClusterSecret;
 
-/// The most processes whose numbers are remembered. They are not forgotten earlier, so that a
-/// recorded announcement proves nothing to a node that heard its process.
+/// Maximum incarnations whose announcement numbers are remembered. Entries never expire by time, so
+/// that even old replays of a known incarnation are rejected.
 const LIVES_MAX: usize = 4_096;
-/// The most processes that an announcement lists.
+/// Maximum incarnations that an announcement lists as heard.
 const HEARD_MAX: usize = 256;
-/// How many of this node's announcements ago a process must have heard it. A recorded announcement
-/// is older.
+/// How many announcements a sender's view of this node may lag behind and still prove that the
+/// sender is alive. A larger lag suggests a replay.
 const HEARD_AGO_MAX: u64 = 64;
 /// The time between two warnings of one kind.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Why an announcement is not believed.
+/// Why an announcement was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Rejected {
-    /// It is not an announcement.
+    /// The message does not decode.
     Unreadable,
-    /// It is not signed with the secret of this sealed cluster.
+    /// The message is not signed with the secret of this sealed cluster.
     Unsigned,
-    /// It, or a later one of the same life, has arrived before.
+    /// The same or a later announcement from this incarnation has already arrived.
     Repeated,
 }
 
-/// What is remembered of a process that knows the secret.
+/// The state kept for each incarnation that has sent a signed announcement.
 #[derive(Debug, Clone, Copy)]
 struct Life {
-    /// The highest number that it announced.
+    /// The highest announcement number received.
     number: u64,
     heard_at: Instant,
-    /// Whether it has heard this process.
+    /// Whether the incarnation has heard from this process.
     is_met: bool,
 }
 
-/// Decides which announcements a node believes.
+/// Decides which announcements a node trusts.
 #[derive(Debug)]
 pub(super) struct Verifier {
     secret: Option<ClusterSecret>,
     scope: String,
-    /// The life of this process; none if it does not announce itself. Then it can't be heard.
+    /// This process's incarnation id; `None` if it only listens, in which case no peer can list it.
     own: Option<u64>,
     lives: BTreeMap<u64, Life>,
     warned: BTreeMap<Rejected, Instant>,
@@ -78,8 +78,8 @@ impl Verifier {
         }
     }
 
-    /// Decides about an announcement that arrives at `now` with the code `given`. `own_number` is
-    /// the number of this node's last announcement.
+    /// Verifies and decodes an announcement that arrived at `now` with the MAC `given`.
+    /// `own_number` is the number of this node's latest announcement.
     pub(crate) fn verify(
         &mut self,
         bytes: &[u8],
@@ -92,13 +92,13 @@ impl Verifier {
         };
         let is_signed = is_signed(secret, &self.scope, bytes, given);
         if !is_signed && !secret.is_open() {
-            // Strangers cost no more than this.
+            // Reject before parsing, so that untrusted messages stay cheap.
             return Err(Rejected::Unsigned);
         }
         let mut message = read(bytes).ok_or(Rejected::Unreadable)?;
         let node = &mut message.announcement;
         if !is_signed {
-            // A process that signs does not stop to do so.
+            // Prevent a downgrade: an incarnation that has signed once always signs.
             return if self.lives.contains_key(&node.life) {
                 Err(Rejected::Unsigned)
             } else {
@@ -113,13 +113,13 @@ impl Verifier {
         Ok(message)
     }
 
-    /// Whether only what is signed is believed.
+    /// Whether only signed announcements are trusted.
     pub(crate) fn is_sealed(&self) -> bool {
         self.secret.as_ref().is_some_and(ClusterSecret::is_sealed)
     }
 
-    /// Notes an announcement of a process that knows the secret. Returns whether the process has
-    /// heard this one.
+    /// Records a signed announcement, rejecting repeats. Returns whether the sender has heard from
+    /// this process.
     fn meet(
         &mut self,
         node: &Announcement,
@@ -153,7 +153,7 @@ impl Verifier {
         Ok(is_met)
     }
 
-    /// The lives that were heard, with their last numbers, for this node's announcements.
+    /// Returns the recently heard incarnations and their latest numbers, for this node to announce.
     pub(crate) fn heard(&self, now: Instant) -> Vec<(u64, u64)> {
         let lives = self.lives.iter();
         let recent = lives.filter(|(_, life)| now.duration_since(life.heard_at) < LIVES_FOR);
@@ -161,7 +161,7 @@ impl Verifier {
         listed.take(HEARD_MAX).collect()
     }
 
-    /// Warns of an announcement that is not believed, at most once a minute for each reason.
+    /// Logs a rejected announcement, at most once a minute for each reason.
     pub(crate) fn warn(&mut self, why: Rejected, bytes: &[u8], now: Instant) {
         let what = match why {
             Rejected::Unsigned => {
@@ -226,8 +226,8 @@ mod tests {
         Verifier::new(Some(secret.clone()), SCOPE.to_owned(), own)
     }
 
-    /// Has `verifier` decide about a message that is signed with `by` in `scope`. Returns whether
-    /// the two processes have met.
+    /// Signs `message` with the secret `by` in `scope` and verifies it. Returns whether the two
+    /// processes have met.
     fn signed(
         verifier: &mut Verifier,
         by: &ClusterSecret,
@@ -308,7 +308,7 @@ mod tests {
         assert_eq!(say(2, 3, &[(OWN, 99)]), Ok(true));
         assert_eq!(say(2, 3, &[(OWN, 99)]), Err(Rejected::Repeated));
         assert_eq!(say(2, 4, &[]), Ok(true), "it is known");
-        // What was recorded when this process had announced itself much less often.
+        // A replay: the message refers to a much older announcement of this process.
         let recorded = [(OWN, 100 - HEARD_AGO_MAX - 1)];
         assert_eq!(say(3, 900, &recorded), Ok(false));
         assert_eq!(say(OWN, 1, &[]), Ok(true), "itself");

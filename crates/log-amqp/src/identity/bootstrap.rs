@@ -1,9 +1,9 @@
-//! Bootstrap of a cluster on a broker: what a coordinator declares before it publishes, and again
-//! when a message is returned; what a counter creates.
+//! Declares a cluster's queues, exchanges and markers. A coordinator does so before it publishes,
+//! and again when the broker returns a message. A counter creates only its own queues.
 //!
-//! Invariant: nobody publishes before the bootstrap is complete. A queue that is missing afterwards
-//! is declared again only after a marker reports the loss to its counter; a queue that a check has
-//! found is bound, never created. One node declares at a time.
+//! Invariant: no node publishes before the bootstrap is complete. A queue that goes missing later
+//! is redeclared only after a marker has recorded the loss for its counter. A queue that a check
+//! found is only bound, never created. One node declares at a time.
 
 use std::time::Duration;
 
@@ -15,14 +15,15 @@ use headcount_model::CounterName;
 /// The pause before the next check if a queue disappeared after the last one: RabbitMQ may still be
 /// deleting it.
 const VANISHED_PAUSE: Duration = Duration::from_secs(1);
-/// The most checks in a row after which a queue disappears; then the connection is given up.
+/// How many times in a row a queue may vanish after a check before the connection is abandoned.
 const CHECKS_MAX: usize = 8;
 
 /// What the broker stores about one counter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct CounterFacts {
     pub name: CounterName,
-    /// Whether the settings name it. Then it must exist, and must not have been removed.
+    /// Whether the settings name the counter. A named counter must exist and must not have been
+    /// removed.
     pub named: bool,
     pub removed: bool,
     pub queues: bool,
@@ -34,7 +35,8 @@ pub(super) enum Declaration {
     /// Bootstrap, because nothing was ever published: declare the queues of every counter and its
     /// `founding` marker, and the `founded` marker last.
     Bootstrap(Vec<CounterName>),
-    /// Bind the queues that exist. Declare the missing ones, each after the marker of its loss.
+    /// Bind the existing queues. For each missing queue, declare the `lost` marker and then the
+    /// queue.
     Repair {
         there: Vec<CounterName>,
         lost: Vec<CounterName>,
@@ -70,7 +72,7 @@ pub(super) fn declaration(founded: bool, facts: &[CounterFacts]) -> Declaration 
     }
 }
 
-/// Declares what the `named` counters and the `known` ones need. The inner error is final.
+/// Declares everything that the `named` and `known` counters need. The inner error is permanent.
 pub(crate) async fn declare(
     broker: &mut Broker,
     named: &[CounterName],
@@ -78,13 +80,13 @@ pub(crate) async fn declare(
 ) -> Result<Result<(), String>, BrokerError> {
     broker.lock().await?;
     let declared = declare_locked(broker, named, known).await;
-    // If this fails, the lock ends with the connection.
+    // If unlocking fails, closing the connection releases the lock.
     broker.unlock().await?;
     declared
 }
 
-/// Records that a counter is about to consume, so that its queue no longer has everything since the
-/// bootstrap. `is_founding` says that its marker `founding` exists.
+/// Records that a counter is about to consume, after which its queue no longer holds every batch
+/// since the bootstrap. `is_founding` is whether the counter's `founding` marker exists.
 pub(crate) async fn mark_started(
     broker: &mut Broker,
     counter: &CounterName,
@@ -92,14 +94,14 @@ pub(crate) async fn mark_started(
 ) -> Result<(), BrokerError> {
     broker.mark(&Marker::Started(counter.clone())).await?;
     if is_founding {
-        // Otherwise an empty store would believe it again if `started` is deleted before the first
-        // renewal (docs/testing/schedules.md, 36).
+        // Otherwise an empty store would trust the stale `founding` marker if `started` were
+        // deleted before the first renewal (docs/testing/schedules.md, 36).
         broker.unmark(&Marker::Founding(counter.clone())).await?;
     }
     Ok(())
 }
 
-/// What a counter creates without a coordinator.
+/// The queues that a counter may create without a coordinator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Creation {
     /// Its item queues, after it has reported a possible loss.
@@ -108,8 +110,8 @@ pub(crate) enum Creation {
     Generation,
 }
 
-/// Creates a counter's queues; false if the counter was removed. It holds the lock, because
-/// `remove-counter` deletes only what was created before.
+/// Creates a counter's queues. Returns false if the counter was removed. Holds the lock, so that a
+/// concurrent `remove-counter` cannot leave newly created queues behind.
 pub(crate) async fn create(
     broker: &mut Broker,
     counter: &CounterName,
@@ -162,7 +164,7 @@ async fn inspect(
     known: &[CounterName],
 ) -> Result<Declaration, BrokerError> {
     let founded = cluster_probe::check_founding(broker).await?;
-    // Only now, because the seal of a node that is not part of the cluster may be old.
+    // Check the seal only after the probe, because an isolated broker node may have a stale seal.
     if sealing::inspect(broker).await? == Sealing::ByAnother {
         return Ok(Declaration::Refuse(sealing::OF_ANOTHER.to_owned()));
     }
@@ -186,8 +188,9 @@ async fn inspect(
     Ok(declaration(founded, &facts))
 }
 
-/// Declares the queues of a counter in a bootstrap. If it has started, the marker of an earlier
-/// bootstrap was deleted: its queue does not have everything, and one that is missing is a loss.
+/// Declares a counter's queues during a bootstrap. If the counter has already started, the
+/// `founded` marker of an earlier bootstrap was deleted. In that case an existing queue lacks the
+/// consumed batches, and a missing queue is a loss.
 async fn found_counter(broker: &mut Broker, counter: &CounterName) -> Result<(), BrokerError> {
     let has_started = broker.has(&Marker::Started(counter.clone())).await?;
     if has_started && broker.depth(counter).await?.is_none() {
@@ -200,8 +203,8 @@ async fn found_counter(broker: &mut Broker, counter: &CounterName) -> Result<(),
     Ok(())
 }
 
-/// Declares. If something that should exist is [missing](BrokerError::missing), it must be decided
-/// again. The inner error is final.
+/// Executes `declaration`. If an expected object is [missing](BrokerError::missing), the caller
+/// must inspect the broker again. The inner error is permanent.
 async fn carry_out(
     broker: &mut Broker,
     declaration: Declaration,
@@ -212,8 +215,8 @@ async fn carry_out(
             for counter in &counters {
                 broker.declare_generation(counter).await?;
             }
-            // Before the markers: a counter with a `founding` marker but without this message would
-            // report a loss.
+            // Publish before declaring the markers: a counter that found its `founding` marker
+            // without this message would report a loss.
             generation_queue::publish_bootstrap(broker, &counters).await?;
             for counter in &counters {
                 found_counter(broker, counter).await?;

@@ -1,9 +1,10 @@
-//! Finding the cluster on a broker with several addresses. A broker node that lost its disk and has
-//! not joined the others again knows nothing of the cluster, or only imported definitions.
+//! Finds out which nodes of a multi-node broker *carry* the cluster, that is, hold its markers,
+//! queues and messages. A broker node that lost its disk and has not rejoined the others is
+//! *isolated*: it is empty, or has only imported definitions.
 //!
-//! Invariant: behind an address of a node that does not carry the cluster, nothing is bootstrapped,
-//! published or waited for while another node carries it; and nothing is bootstrapped or published
-//! there while another address is silent.
+//! Invariant: a broker node that does not carry the cluster is not used to bootstrap, publish or
+//! wait while another node carries it. Nor is it used to bootstrap or publish while another address
+//! is unreachable.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -20,9 +21,10 @@ use headcount_model::CounterName;
 
 /// How long a counter waits before it checks again whether the cluster is bootstrapped.
 const FOUNDED_INTERVAL: Duration = Duration::from_millis(500);
-/// Each so many partitions add one such interval, since each of their replicas checks.
+/// The wait grows by one [`FOUNDED_INTERVAL`] per this many partitions, because every replica
+/// polls.
 const PARTITIONS_OF_AN_INTERVAL: u16 = 12;
-/// Number of checks of the bootstrap's marker alone; see [`wait_for_bootstrap`].
+/// How many times [`wait_for_bootstrap`] polls the `founded` marker before it returns.
 const MARKER_CHECKS: usize = 8;
 /// How often the other addresses are checked while this one does not carry the cluster.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
@@ -32,40 +34,39 @@ const CHECKS: usize = 3;
 /// The pause between two of these checks.
 const CHECK_PAUSE: Duration = Duration::from_millis(500);
 
-/// What a node of the broker knows of the cluster.
+/// How much of the cluster's state a broker node has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ProbeResult {
-    /// It carries the cluster, as far as can be determined.
+    /// The node carries the cluster, as far as can be determined.
     Cluster,
-    /// It has markers and queues, but none of the messages that stay in generation queues for the
-    /// lifetime of the cluster: they were imported with definitions.
+    /// The node has markers and queues, but lacks the messages that generation queues always hold.
+    /// Its objects therefore come from imported definitions.
     Markers,
     /// No cluster was bootstrapped there.
     Nothing,
 }
 
-/// What to do about a silent address.
+/// How to treat another broker address that does not respond.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OnSilence {
-    /// Its node may carry the cluster: nothing is done here until it responds.
+    /// Fail until the address responds, because its node may carry the cluster.
     Refuse,
-    /// Nothing, because what is done here does no harm.
+    /// Continue, because the caller's operation is harmless on an isolated node.
     Ignore,
 }
 
-/// What a check of an address found.
+/// The result of probing one address.
 #[derive(Debug)]
 enum AddressCheck {
     Answered(ProbeResult),
     Silent(BrokerError),
 }
 
-/// Checks what the node of `broker` knows and, if it does not carry the cluster, what the nodes at
-/// the other addresses know.
+/// Probes the connected broker node and, if it does not carry the cluster, the other addresses.
 ///
 /// # Errors
-/// When another node carries the cluster, or is silent and that matters: then nobody would see what
-/// is done here.
+/// If another node carries the cluster, or is unreachable and `on_silence` is `Refuse`. The rest of
+/// the cluster might then never see changes made on the connected node.
 pub(crate) async fn check(
     broker: &mut Broker,
     on_silence: OnSilence,
@@ -95,10 +96,10 @@ pub(crate) async fn check(
     }
 }
 
-/// Like [`check`] where a silent address matters. With one address nothing is asked.
+/// Runs [`check`] with [`OnSilence::Refuse`], unless the broker has only one address.
 ///
 /// # Errors
-/// Those of `check`.
+/// The same as [`check`].
 pub(crate) async fn refuse_isolated(broker: &mut Broker) -> Result<(), BrokerError> {
     if broker.options.urls.len() >= 2 {
         check(broker, OnSilence::Refuse).await?;
@@ -106,12 +107,12 @@ pub(crate) async fn refuse_isolated(broker: &mut Broker) -> Result<(), BrokerErr
     Ok(())
 }
 
-/// Like [`check`], before the bootstrap; returns whether the cluster is bootstrapped already. With
-/// several addresses, the bootstrap is done at the first one in the order of host, port and virtual
-/// host. Otherwise two nodes that have not joined each other could both be bootstrapped.
+/// Checks that the connected node may be used for a bootstrap, and returns whether the cluster is
+/// already bootstrapped. Only the first address, sorted by host, port and virtual host, may be
+/// bootstrapped. Otherwise two broker nodes that have not joined each other could both be.
 ///
 /// # Errors
-/// Like [`check`] where a silent address matters, and at any address but the first.
+/// If [`check`] with [`OnSilence::Refuse`] fails, or a bootstrap is needed at another address.
 pub(crate) async fn check_founding(broker: &mut Broker) -> Result<bool, BrokerError> {
     if check(broker, OnSilence::Refuse).await? != ProbeResult::Nothing {
         return Ok(true);
@@ -125,8 +126,8 @@ pub(crate) async fn check_founding(broker: &mut Broker) -> Result<bool, BrokerEr
     }
 }
 
-/// The first address in the order of host, port and virtual host, if that is not the one of
-/// `broker`.
+/// Returns the first address, sorted by host, port and virtual host, unless `broker` is connected
+/// to that address.
 fn first_if_other(broker: &Broker) -> Option<&AmqpUrl> {
     let urls = &broker.options.urls;
     let own = urls.get(broker.address)?;
@@ -137,7 +138,8 @@ fn first_if_other(broker: &Broker) -> Option<&AmqpUrl> {
 /// Waits before a counter checks again whether the cluster is bootstrapped.
 ///
 /// # Errors
-/// When the broker has more addresses, because the cluster may be bootstrapped at the next one.
+/// If the broker has several addresses, so that the caller reconnects: the cluster may be
+/// bootstrapped at the next address.
 pub(crate) async fn wait_or_move_on(options: &AmqpOptions) -> Result<(), BrokerError> {
     let partitions = options.partitions_of_cluster();
     let intervals = partitions.div_ceil(PARTITIONS_OF_AN_INTERVAL);
@@ -152,10 +154,12 @@ pub(crate) async fn wait_or_move_on(options: &AmqpOptions) -> Result<(), BrokerE
     }
 }
 
-/// Waits before a counter reads all facts again that it needs to start. Each absent marker costs a
-/// channel and a line in the broker's log, so the replicas of many partitions would delay the
-/// bootstrap that they wait for. They look at its marker alone, but not for ever: with a wrong
-/// number of partitions it never comes, and only the other facts tell so.
+/// Waits before a counter repeats its startup checks.
+///
+/// Each lookup of an absent marker costs a channel and a line in the broker's log, so full checks
+/// by the replicas of many partitions would slow the bootstrap down. Replicas therefore poll only
+/// the `founded` marker. The polling is bounded: with a wrong number of partitions the marker never
+/// appears, and only the full checks detect that mistake.
 ///
 /// # Errors
 /// Like [`wait_or_move_on`], or if the broker fails.
@@ -169,15 +173,15 @@ pub(crate) async fn wait_for_bootstrap(broker: &mut Broker) -> Result<(), Broker
     Ok(())
 }
 
-/// Waits until another address proves to carry the cluster while the address of `broker` does not.
-/// Then a node that listens or publishes here is isolated. `here` is the result of a [`check`].
+/// Resolves once the connected broker node turns out to be isolated: another address carries the
+/// cluster and this one does not. `here` is the result of an earlier [`check`].
 pub(crate) async fn found_elsewhere(mut broker: Broker, mut here: ProbeResult) {
     let options = Arc::clone(&broker.options);
     while options.urls.len() >= 2 && here != ProbeResult::Cluster {
         tokio::time::sleep(PROBE_INTERVAL).await;
         match probe(&mut broker).await {
             Ok(seen) => here = seen,
-            // The user of the connection notices if it is lost.
+            // Handling a lost connection is left to the connection's owner.
             Err(error) => {
                 tracing::debug!(%error, "checking whether the node carries the cluster failed");
                 continue;
@@ -198,7 +202,7 @@ pub(crate) async fn found_elsewhere(mut broker: Broker, mut here: ProbeResult) {
     std::future::pending().await
 }
 
-/// What the node of `broker` knows. If the broker has one address, only the marker is checked.
+/// Probes the connected broker node. With a single address, only checks the `founded` marker.
 pub(crate) async fn probe(broker: &mut Broker) -> Result<ProbeResult, BrokerError> {
     if !broker.has(&Marker::Founded).await? {
         return Ok(ProbeResult::Nothing);
@@ -220,8 +224,9 @@ pub(crate) async fn probe(broker: &mut Broker) -> Result<ProbeResult, BrokerErro
             }
         }
         if empty.is_empty() {
-            // A release without generations bootstrapped the cluster, which is not sealed then, or
-            // the definitions are older than all known counters.
+            // No known counter has a generation queue. Either a release without generations
+            // bootstrapped the cluster, which is then unsealed, or the imported definitions predate
+            // all known counters.
             return Ok(if broker.has(&Marker::Sealed).await? {
                 ProbeResult::Markers
             } else {
@@ -240,12 +245,12 @@ pub(crate) async fn probe(broker: &mut Broker) -> Result<ProbeResult, BrokerErro
     Ok(ProbeResult::Markers)
 }
 
-/// Whether the node of `broker` has the generation queue of a known counter. Without one, a cluster
-/// that is not sealed looks the same at every node.
+/// Whether the connected broker node has the generation queue of any known counter. Without such a
+/// queue, an unsealed cluster looks the same on every broker node.
 pub(crate) async fn has_witness(broker: &mut Broker) -> bool {
     for counter in &broker.options.witnesses.all() {
         let queue = broker.names.generation(counter);
-        // A queue that fails exists. If the connection fails, so does the next operation.
+        // An error counts as an existing queue. A lost connection also fails the next operation.
         if !matches!(broker.messages(&queue).await, Ok(None)) {
             return true;
         }
@@ -253,12 +258,12 @@ pub(crate) async fn has_witness(broker: &mut Broker) -> bool {
     false
 }
 
-/// What a node knows that has a queue but cannot tell what it holds for now: such a queue was not
-/// just imported, so the node carries the cluster.
+/// Classifies a broker node whose generation queue exists but is currently unreadable. A freshly
+/// imported queue would be readable, so the node carries the cluster.
 ///
 /// # Errors
-/// When the connection was lost: then the queue may be unclear only because its node restarts, and
-/// that node may know something else afterwards.
+/// If the connection was lost. The queue may then be unreadable only because the node is
+/// restarting, and the node may come back with different state.
 async fn probe_unclear_queues(broker: &mut Broker) -> Result<ProbeResult, BrokerError> {
     Ok(if broker.has(&Marker::Founded).await? {
         ProbeResult::Cluster
@@ -267,9 +272,9 @@ async fn probe_unclear_queues(broker: &mut Broker) -> Result<ProbeResult, Broker
     })
 }
 
-/// Whether a generation queue that reports no messages also delivers none. For a queue that has
-/// lost the majority of its members, RabbitMQ reports no messages, but does not respond when one is
-/// requested. The request has its own connection, because it can end the connection.
+/// Confirms that a generation queue is empty by trying to fetch a message. RabbitMQ also reports
+/// zero messages for a queue that has lost its quorum, but does not answer a fetch from it. Uses a
+/// separate connection, because the fetch can break the connection.
 async fn is_surely_empty(
     options: &Arc<AmqpOptions>,
     address: usize,
@@ -285,12 +290,12 @@ async fn is_surely_empty(
         Ok(_) => generation_queue::take_one(&reader, counter).await,
         Err(_) => Ok(false),
     };
-    // A message that was taken returns to the queue with the end of the connection.
+    // Closing the connection requeues any fetched message.
     link.close().await;
     looking?;
     match taken {
         Ok(is_there) => Ok(!is_there),
-        // Only the broker's word, or its silence, is about the queue.
+        // Only an AMQP error or a timeout says something about the queue itself.
         Err(error) if error.refusal().is_some() || error.is_timeout() => Ok(false),
         Err(error) => Err(error),
     }
@@ -327,7 +332,7 @@ async fn probe_address(options: &Arc<AmqpOptions>, address: usize, url: &AmqpUrl
     }
 }
 
-/// Why nothing may be done at this address; none if it may.
+/// Returns why the connected node must not be used, given the probes of the other addresses.
 fn refusal(seen: &[(impl Display, AddressCheck)], on_silence: OnSilence) -> Option<String> {
     for (url, seen) in seen {
         if matches!(seen, AddressCheck::Answered(ProbeResult::Cluster)) {

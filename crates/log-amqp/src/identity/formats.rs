@@ -1,7 +1,8 @@
-//! The agreement of a cluster to a batch format, which a marker records.
+//! Negotiates the batch format that a cluster may use, and records the result in a marker.
 //!
-//! Invariant: a format is marked only in a cluster that this release founds, or after every counter
-//! with a queue and every running coordinator has announced it. A silent counter has not agreed.
+//! Invariant: a format's marker is declared only when this release bootstraps the cluster, or after
+//! every counter with a queue and every running coordinator has announced support for the format. A
+//! silent counter has not agreed.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,12 +16,12 @@ use headcount_log::Agreement;
 use headcount_log::wire::{VERSION_EVENTS, VERSION_READ_MAX};
 use headcount_model::CounterName;
 
-/// How often a coordinator looks for a marker that another one may have declared. Each check in
-/// vain costs a channel and a line in the broker's log.
+/// How often a coordinator checks whether another coordinator has declared the marker. Each miss
+/// costs a channel and a line in the broker's log.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Marks the newest format in a cluster that this node bootstraps. Not on a broker that replaced
-/// another one, which may have happened during an upgrade.
+/// Enables the newest format in a cluster that this node bootstraps. Skips a replaced broker,
+/// because the replacement may have happened in the middle of an upgrade.
 pub(super) async fn mark_new(broker: &mut Broker) -> Result<(), BrokerError> {
     if broker.has(&Marker::Replaced).await? {
         Ok(())
@@ -29,7 +30,7 @@ pub(super) async fn mark_new(broker: &mut Broker) -> Result<(), BrokerError> {
     }
 }
 
-/// The newest format that is marked, or 0.
+/// Returns the newest format version that has a marker, or 0.
 pub(crate) async fn marked(broker: &mut Broker) -> Result<u8, BrokerError> {
     for version in (VERSION_EVENTS..=VERSION_READ_MAX).rev() {
         if broker.has(&Marker::Format(version)).await? {
@@ -39,8 +40,8 @@ pub(crate) async fn marked(broker: &mut Broker) -> Result<u8, BrokerError> {
     Ok(0)
 }
 
-/// The nodes that have not announced the newest format by `now`. `queues` are the counters that
-/// this coordinator publishes to; others may know more.
+/// Returns the nodes that have not announced the newest format by `now`. Considers the counters
+/// that this coordinator publishes to (`queues`), and the targets of other coordinators too.
 fn awaited(nodes: &Nodes, queues: &BTreeSet<CounterName>, now: Instant) -> Vec<String> {
     let agrees = |node: &Announcement| node.wire_version >= VERSION_READ_MAX;
     let coordinators = || coordinators_alive(nodes, now).map(|node| &node.announcement);
@@ -53,21 +54,21 @@ fn awaited(nodes: &Nodes, queues: &BTreeSet<CounterName>, now: Instant) -> Vec<S
         }
     }
     let older = coordinators().filter(|node| !agrees(node));
-    // The name of a coordinator is random.
+    // Add the URL, because a coordinator's name is random.
     let older = older.map(|node| format!("{} at {}", node.name, node.url));
     names.into_iter().map(str::to_owned).chain(older).collect()
 }
 
-/// Keeps the marker on the broker, over one connection.
+/// Maintains the format marker for the lifetime of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct FormatKeeper {
     checked_at: Option<Instant>,
-    /// Since when no node is awaited.
+    /// Since when all known nodes have supported the newest format.
     unanimous_since: Option<Instant>,
 }
 
 impl FormatKeeper {
-    /// Returns the agreement, which was to the version `known` so far.
+    /// Updates the marker and returns the current agreement. `known` is the version agreed so far.
     pub(crate) async fn keep(
         &mut self,
         broker: &mut Broker,
@@ -100,9 +101,11 @@ impl FormatKeeper {
         Ok(Agreement::COMPLETE)
     }
 
-    /// Succeeds once nobody has been awaited for so long that every running node was heard.
+    /// Succeeds once support has been unanimous long enough for every running node to have
+    /// announced itself. Otherwise returns the nodes that have not agreed.
     fn poll(&mut self, nodes: &Nodes, queues: &BTreeSet<CounterName>) -> Result<(), Vec<String>> {
-        // While no announcement arrives, no time passes: a coordinator may be unheard, not gone.
+        // Use the latest announcement as the clock. If none arrive, a silent coordinator may still
+        // be running.
         let now = nodes
             .values()
             .map(|node| node.seen_at)
@@ -127,8 +130,8 @@ mod tests {
 
     const NEW: u8 = VERSION_READ_MAX;
 
-    /// Hears a counter, or a coordinator (`k…`) that publishes to `c2`. Then polls as one that
-    /// publishes to `c1`.
+    /// Records an announcement from a counter, or from a coordinator (`k…`) that publishes to `c2`.
+    /// Then polls as a coordinator that publishes to `c1`.
     fn hear(
         keeper: &mut FormatKeeper,
         nodes: &mut Nodes,

@@ -2,9 +2,10 @@
 //!
 //! Invariant: a message has exactly one encoding, and nothing else decodes.
 //!
-//! Queues and markers are definitions: they can be exported from a broker and imported into
-//! another, but messages can't. An older copy, of the broker or of a store, holds an older
-//! generation than the other side. So a message that both sides know detects both.
+//! A generation is a random id that both the store and a message on the broker hold. Comparing the
+//! two detects losses that markers cannot. Importing a broker's definitions restores queues and
+//! markers, but no messages. Restoring an older copy of the broker or the store leaves that side
+//! with an older generation.
 //!
 //! All numbers are little-endian.
 //!
@@ -55,7 +56,8 @@ impl GenerationMessage {
         bytes
     }
 
-    /// None if the bytes are not a message of this format, for example one of a later release.
+    /// Returns `None` if the bytes are not in this format, for example because a later release
+    /// wrote them.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let (body, checksum) = bytes.split_last_chunk::<4>()?;
         if crc32fast::hash(body) != u32::from_le_bytes(*checksum) {
@@ -74,24 +76,24 @@ impl GenerationMessage {
     }
 }
 
-/// The content of a counter's generation queue, from the view of its store.
+/// A summary of a generation queue's messages, relative to the counter's store.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct QueueContent {
     /// Whether the queue exists.
     pub queue: bool,
-    /// Whether it holds the generation that the store remembers.
+    /// Whether the queue holds the store's generation.
     pub own: bool,
-    /// Whether it holds a message of the bootstrap.
+    /// Whether the queue holds a bootstrap message.
     pub founding: bool,
-    /// Whether it holds any other message.
+    /// Whether the queue holds any other message.
     pub others: bool,
-    /// The generation of its last message.
+    /// The generation in the last message that decodes.
     pub last: Option<Generation>,
 }
 
 impl QueueContent {
-    /// Classifies `messages` for a store that remembers `kept`. `messages` is none if the queue
-    /// does not exist, and an element is none if the message does not decode.
+    /// Classifies `messages` against the store's generation `kept`. `messages` is `None` if the
+    /// queue does not exist, and an element is `None` if the message does not decode.
     pub(crate) fn of(
         messages: Option<&[Option<GenerationMessage>]>,
         kept: Option<KeptGeneration>,
@@ -119,15 +121,15 @@ impl QueueContent {
         found
     }
 
-    /// Why the broker and a store that remembers `kept` do not belong together; none if they do.
+    /// Returns why the queue does not match the store's generation `kept`, or `None` if it matches.
     pub(crate) fn mismatch(self, kept: Option<KeptGeneration>) -> Option<&'static str> {
         match kept.map(|kept| kept.is_placed) {
             Some(true) if self.own => None,
             Some(true) => Some(self.of_another()),
-            // The store was about to place its first generation.
+            // The store was about to publish its first generation.
             Some(false) if self.own || self.founding || !self.others => None,
-            // Bootstrapped by a release without generations, or about to replace the generation of
-            // the bootstrap.
+            // Either a release without generations bootstrapped the cluster, or the counter has yet
+            // to replace the bootstrap message.
             None if !self.queue || self.founding => None,
             None if !self.others => Some(LIKE_IMPORTED),
             Some(false) | None => Some(LIKE_OLD_STORE),
@@ -159,8 +161,7 @@ const LIKE_OLD_STORE: &str = "the broker holds a generation that the counter's s
 
 #[cfg(test)]
 mod tests {
-    //! The table names each pair of a store and a queue; each pair that is not marked as fine is a
-    //! possible loss.
+    //! The table lists every combination of store and queue. Each mismatch is a possible loss.
 
     use proptest::prelude::*;
 
@@ -219,8 +220,7 @@ mod tests {
         assert_eq!(GenerationMessage::decode(&fixture[1..]), Some(message));
     }
 
-    /// The three kinds of stores: without a generation, about to place its first, and with a placed
-    /// one.
+    /// The three states of a store's generation: absent, not yet published, and published.
     fn stores() -> [Option<KeptGeneration>; 3] {
         let kept = |is_placed| {
             Some(KeptGeneration {

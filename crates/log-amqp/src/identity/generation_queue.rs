@@ -2,13 +2,13 @@
 //!
 //! Invariant: reading leaves every message in the queue.
 //!
-//! While messages are read, the connection that reads holds them, under a lock that ends with that
-//! connection. So after a reader that hangs, the next reader waits until the broker gives up on the
-//! connection, and does not mistake the held messages for lost ones.
+//! A reader holds the messages unacknowledged, under a lock that is tied to its connection. If a
+//! reader hangs, the next reader therefore waits until the broker closes that connection, instead
+//! of mistaking the held messages for lost ones.
 //!
-//! Other processes inspect the queue only if it seems to be empty. They must not wait for each
-//! other, because each can wait for a queue without a majority. So they take no lock, but consume
-//! an empty queue meanwhile, which shows that somebody may hold the messages.
+//! Processes other than the counter inspect the queue only if it appears empty. They take no lock,
+//! because each may hang on a queue without a quorum and would block the others. Instead they
+//! consume from a separate, empty queue, which signals that they may be holding messages.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,19 +28,18 @@ use crate::broker::{
 use crate::options::AmqpOptions;
 use headcount_model::{CounterName, Generation, KeptGeneration};
 
-/// How often the queue is read before a mismatch counts. Messages that a closed connection held
-/// return some moments later.
+/// How many reads must show a mismatch before it is reported. The broker takes a moment to requeue
+/// the messages of a closed connection.
 const CHECKS: usize = 4;
-/// After this number of intervals of heartbeats, the broker has closed the connection of a process
-/// that hangs.
+/// The broker closes a hung process's connection within this many heartbeat intervals.
 const HEARTBEATS_MISSED_MAX: u32 = 4;
 /// The pause between two reads.
 const CHECK_PAUSE: Duration = Duration::from_millis(500);
-/// After this time without an inspection, the broker deletes the queue that shows them.
+/// The broker deletes the queue that signals inspections once it has been unused for this long.
 const INSPECTIONS_UNUSED_MS: i64 = 3_600_000;
-/// The most messages that are read. The queue holds more only if somebody adds them by hand.
+/// Maximum messages to read. The queue holds more only if somebody adds them by hand.
 const MESSAGES_MAX: usize = 1_000;
-/// The error of a message that the broker returned, because it has no queue for it.
+/// The error text for a message that the broker returned as unroutable.
 pub(crate) const NO_QUEUE: &str = "the generation queue does not exist";
 
 impl Broker {
@@ -56,11 +55,11 @@ impl Broker {
     }
 }
 
-/// Reads the counter's queue and classifies its messages for a store that remembers `kept`. The
-/// messages stay in the queue.
+/// Reads the counter's generation queue and compares its messages with the store's generation
+/// `kept`. The messages stay in the queue.
 ///
-/// While another process inspects the queue, it may hold the messages, so a mismatch proves
-/// nothing. If it hangs, the broker gives up on it and the messages return.
+/// A mismatch proves nothing while another process inspects the queue, because that process may
+/// hold the messages. If it hangs, the broker closes its connection and requeues them.
 pub(crate) async fn inspect(
     broker: &mut Broker,
     counter: &CounterName,
@@ -90,8 +89,8 @@ pub(crate) async fn inspect(
     }
 }
 
-/// Shows that this process may hold messages of the counter's queue, until its connection ends. The
-/// result must be kept until then.
+/// Signals that this process may hold messages from the counter's generation queue. The caller must
+/// keep the returned consumer alive until the connection closes.
 pub(super) async fn signal_inspection(
     broker: &mut Broker,
     counter: &CounterName,
@@ -105,8 +104,8 @@ pub(super) async fn signal_inspection(
     broker.consume(&queue, "looking", 1).await
 }
 
-/// Takes a message from the counter's queue, which returns with the connection. Returns whether
-/// there was one.
+/// Fetches one message without an ack, and returns whether there was one. Closing the connection
+/// requeues the message.
 pub(super) async fn take_one(broker: &Broker, counter: &CounterName) -> Result<bool, BrokerError> {
     let queue = broker.names.generation(counter);
     let channel = broker.fresh_channel().await?;
@@ -193,7 +192,7 @@ async fn ended_or_blocked(link: &mut Link) -> &'static str {
     }
 }
 
-/// Acknowledges all messages in the counter's queue except those with `generation`.
+/// Removes all messages from the counter's generation queue, except messages with `generation`.
 pub(crate) async fn keep_only(
     broker: &mut Broker,
     counter: &CounterName,
@@ -211,8 +210,8 @@ pub(crate) async fn keep_only(
     unlock(broker, counter).await
 }
 
-/// Waits for the lock on reading the counter's generation queue. It ends with the connection of its
-/// holder.
+/// Acquires the lock for reading the counter's generation queue. Closing the connection releases
+/// the lock.
 pub(crate) async fn lock(broker: &mut Broker, counter: &CounterName) -> Result<(), BrokerError> {
     let lock = broker.names.generation_lock(counter);
     broker.lock_by(lock).await

@@ -1,16 +1,16 @@
-//! The layout of a cluster with several partitions, as the broker keeps it.
+//! Stores the layout of a partitioned cluster on the broker, and checks settings against it.
 //!
-//! Each partition is a cluster of its own, with a prefix of its own. So nodes with other settings
-//! would not meet: they would keep items in queues that nobody reads, and count them again.
+//! Each partition is a separate cluster with its own prefix. Nodes with different layouts would not
+//! discover each other: they would leave items in queues that nobody reads, and count items twice.
 //!
-//! Invariant: nothing is published before the broker has the layout of this node's settings. One
-//! prefix has one layout, or one partition and none.
+//! Invariant: nothing is published before the broker has stored this node's layout. A prefix has
+//! exactly one layout, or none if the cluster has a single partition.
 //!
-//! The layout is the alternate exchange of the exchange for items that a cluster with one partition
-//! declares first: RabbitMQ compares this argument, and no other, when an exchange is declared
-//! again (`assert_args_equivalence` in `rabbit_exchange`). So of two nodes that disagree, one is
-//! refused, whatever their releases. Nothing is published to the exchange, so the alternate one
-//! need not exist.
+//! The layout is stored in the `alternate-exchange` argument of the item exchange that a
+//! single-partition cluster would declare first. This is the only argument that RabbitMQ compares
+//! when an exchange is redeclared (`assert_args_equivalence` in `rabbit_exchange`). If two nodes
+//! disagree, the broker therefore refuses one, whatever releases they run. Nothing is published to
+//! the exchange, so the alternate exchange need not exist.
 
 use std::collections::BTreeSet;
 
@@ -39,8 +39,8 @@ const OLDER: &str = "the counters of this cluster have changed: append the later
                      --counters or to the --counters-file, as on its other nodes";
 
 impl Layout {
-    /// The layout after the first `changes`, as the broker keeps it: a name below the prefix, which
-    /// every node may use.
+    /// Encodes the layout after the first `changes` as an exchange name. The name starts with the
+    /// prefix, so every node has permission to use it.
     fn text(&self, changes: usize) -> String {
         let (prefix, division) = (&self.prefix, &self.division);
         let first = match division.placement {
@@ -54,12 +54,12 @@ impl Layout {
         format!("{prefix}.partitions.{partitions}.{replicas}.{counters:?}")
     }
 
-    /// The number of changes of the counters.
+    /// The number of membership changes.
     fn changes(&self) -> usize {
         self.division.counters.changes().len()
     }
 
-    /// The exchange that keeps the layout after the first `changes`.
+    /// The name of the exchange that stores the layout after the first `changes`.
     fn exchange(&self, changes: usize) -> String {
         match changes {
             0 => Names::of_prefix(&self.prefix).items(Partition(0)),
@@ -68,8 +68,8 @@ impl Layout {
     }
 }
 
-/// Returns why the settings of this node are not those of its cluster, if they are not. They may
-/// lack the last changes.
+/// Returns why this node's settings conflict with the stored layout, if they do. Settings that only
+/// lack the latest membership changes are accepted.
 pub(crate) async fn check(broker: &mut Broker) -> Result<Option<String>, BrokerError> {
     let Some(layout) = broker.options.layout.clone() else {
         let has_several = broker.has(&Marker::Partitions).await?;
@@ -86,8 +86,8 @@ pub(crate) async fn check(broker: &mut Broker) -> Result<Option<String>, BrokerE
     Ok(None)
 }
 
-/// The same for a coordinator, which must know all changes: it would acknowledge items without a
-/// copy for the counters that hold them now.
+/// Like [`check`], but also requires the latest changes. A coordinator that missed a change would
+/// acknowledge items without publishing them to the partition's current counters.
 pub(crate) async fn check_all(broker: &mut Broker) -> Result<Option<String>, BrokerError> {
     if let Some(why) = check(broker).await? {
         return Ok(Some(why));
@@ -109,8 +109,7 @@ pub(crate) fn is_not_begun(error: &BrokerError) -> bool {
     matches!(error, BrokerError::Undone(why) if why == NOT_BEGUN)
 }
 
-/// Checks the settings of a coordinator that declares, as [`check_all`] does. It stores what the
-/// broker lacks.
+/// Runs [`check_all`] for a coordinator, then stores the parts of the layout that the broker lacks.
 pub(super) async fn store(
     broker: &mut Broker,
     is_founded: bool,
@@ -133,8 +132,8 @@ pub(super) async fn store(
             return Ok(Some(why));
         }
     }
-    // For nodes and commands without a layout, whether they use the prefix of the cluster or that
-    // of the partition.
+    // These markers stop nodes and commands that have no layout, whether they use the cluster's
+    // prefix or the partition's.
     let whole = Names::of_prefix(&layout.prefix).marker(&Marker::Partitions);
     broker.declare_with(&whole, FieldTable::default()).await?;
     broker.mark(&Marker::Partitions).await?;
@@ -153,9 +152,9 @@ pub(crate) async fn stored_changes(
     Ok(stored)
 }
 
-/// Checks changes that the broker does not have yet, before any partition stores them: they can't
-/// be taken back. Returns why they are not possible. If no counter has started with one of them,
-/// which a wrong name looks like, it is an error, and may change.
+/// Validates new membership changes before any partition stores them, because storing is
+/// irreversible. Returns why a change is invalid, if one is. Fails with a retryable error while no
+/// counter has started with some change, which may indicate a mistyped name.
 async fn check_new(broker: &mut Broker, layout: &Layout) -> Result<Option<String>, BrokerError> {
     let stored = stored_changes(broker, layout).await?;
     let new = layout
@@ -183,8 +182,8 @@ async fn check_new(broker: &mut Broker, layout: &Layout) -> Result<Option<String
     }
 }
 
-/// Declares the exchange that keeps the layout after the first `changes`. Returns why it is another
-/// one, if there is one already.
+/// Declares the exchange that stores the layout after the first `changes`. Returns an explanation
+/// if the exchange already exists with a different layout.
 async fn declare(
     broker: &mut Broker,
     layout: &Layout,

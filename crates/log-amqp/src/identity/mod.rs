@@ -1,6 +1,7 @@
 //! What identifies a cluster on its broker: its bootstrap, generations, layout and seal.
 //!
-//! Invariant: a broker that was replaced or restored is not taken for the one that a store knew.
+//! Invariant: a replaced or restored broker is never mistaken for the broker that a store last
+//! used.
 
 pub(crate) mod bootstrap;
 pub(crate) mod cluster_probe;

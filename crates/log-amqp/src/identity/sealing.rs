@@ -1,11 +1,11 @@
-//! Sealing: from then on the nodes of a cluster believe only what is signed with its secret.
+//! Seals a cluster, after which its nodes trust only messages signed with the cluster's secret.
 //!
-//! Invariant: a sealed cluster stays sealed. A node without its secret takes no part: others would
-//! not hear it, and a coordinator that is not heard could leave out a counter.
+//! Invariant: a sealed cluster stays sealed, and a node without the secret cannot join. Other nodes
+//! would ignore its announcements, and an unnoticed coordinator could fail to publish to a counter.
 //!
-//! The broker has a marker for the cluster, and one with the name of each of its secrets. A new
-//! cluster begins sealed. One of a release before signatures is not sealed until an operator does
-//! it, because its nodes sign nothing.
+//! The broker has one marker for the seal, and one for each accepted secret. A new cluster starts
+//! sealed. A cluster from a release without signatures stays unsealed until an operator seals it,
+//! because its older nodes do not sign.
 
 use std::time::Duration;
 
@@ -18,30 +18,30 @@ use headcount_auth::ClusterSecret;
 /// How often a node checks the markers.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// What a node is told that has another secret, or none.
+/// The error text for a node whose secret is wrong or missing.
 pub(crate) const OF_ANOTHER: &str = "the cluster on this virtual host is sealed with a secret that \
      this node does not have: name the file with the cluster's secret in cluster-secret-file, or \
      give this node its own virtual host or --prefix";
 
-/// What the broker says about the cluster.
+/// The state of the cluster's seal, according to the markers on the broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sealing {
-    /// Nobody has bootstrapped it yet.
+    /// The cluster is not bootstrapped yet.
     New,
-    /// It is not sealed.
+    /// The cluster is not sealed.
     Open,
-    /// It is sealed with a secret that this node has.
+    /// The cluster is sealed with a secret that this node has.
     Sealed,
-    /// It is sealed with another secret.
+    /// The cluster is sealed with a secret that this node lacks.
     ByAnother,
 }
 
-/// The markers of the secrets that this node knows, all of one moment.
+/// The markers for a consistent snapshot of this node's secrets.
 #[derive(Debug, Default)]
 pub(crate) struct OwnMarkers {
     pub(crate) accepted: Vec<Marker>,
-    /// Those of the secrets that it had. A secret may be changed in less time than passes between
-    /// two checks of the markers.
+    /// The markers of this node's previous secrets. A whole rotation can fall between two checks of
+    /// the markers.
     retired: Vec<Marker>,
 }
 
@@ -58,14 +58,14 @@ impl OwnMarkers {
     }
 }
 
-/// Reads whether the cluster is sealed, and notes it.
+/// Reads whether the cluster is sealed, and records the result in this node's [`ClusterSecret`].
 pub(crate) async fn inspect(broker: &mut Broker) -> Result<Sealing, BrokerError> {
     let mut is_sealed = broker.has(&Marker::Sealed).await?;
     if !is_sealed {
         if !broker.has(&Marker::Founded).await? {
             return Ok(Sealing::New);
         }
-        // A bootstrap since the first check has marked this before the other.
+        // Check again: a concurrent bootstrap declares `sealed` before `founded`.
         is_sealed = broker.has(&Marker::Sealed).await?;
     }
     if !is_sealed {
@@ -78,12 +78,12 @@ pub(crate) async fn inspect(broker: &mut Broker) -> Result<Sealing, BrokerError>
         }
         return Ok(Sealing::Open);
     }
-    // Also if it has another secret: this node must show its own to nobody.
+    // Seal even if the cluster uses a different secret, so that this node never reveals its own.
     if let Some(secret) = &broker.options.secret {
         secret.seal();
     }
-    // While a secret changes, another node may mark the new one after the check of that marker, and
-    // remove the old one before the check of it. Then a second check finds the new one.
+    // Check twice, because a rotation can race with the first pass: another node may add the new
+    // marker just after its lookup, and delete the old marker just before its lookup.
     let is_known = has_own_marker(broker).await? || has_own_marker(broker).await?;
     Ok(if is_known {
         Sealing::Sealed
@@ -92,7 +92,7 @@ pub(crate) async fn inspect(broker: &mut Broker) -> Result<Sealing, BrokerError>
     })
 }
 
-/// Whether one of the secrets that this node has, or had, is marked.
+/// Whether the broker has a marker for any current or previous secret of this node.
 async fn has_own_marker(broker: &mut Broker) -> Result<bool, BrokerError> {
     let own = OwnMarkers::of(&broker.options);
     for marker in own.accepted.iter().chain(&own.retired) {
@@ -108,7 +108,7 @@ pub(crate) async fn seal(broker: &mut Broker, accepted: &[Marker]) -> Result<(),
     for marker in accepted {
         broker.mark(marker).await?;
     }
-    // Last: without the marker of its secret, no node could take part.
+    // Declare `sealed` last: without a secret's marker, it would lock every node out.
     broker.mark(&Marker::Sealed).await?;
     if let Some(secret) = &broker.options.secret {
         secret.seal();
@@ -116,9 +116,9 @@ pub(crate) async fn seal(broker: &mut Broker, accepted: &[Marker]) -> Result<(),
     Ok(())
 }
 
-/// Seals a cluster that this node bootstraps. Not without a secret, and not if the node has seen a
-/// cluster that is not sealed: then a broker was replaced during an upgrade, and older nodes sign
-/// nothing.
+/// Seals a cluster that this node bootstraps, if the node has a secret. Does nothing if the node
+/// has seen the cluster unsealed: the broker was then replaced during an upgrade, and older nodes
+/// do not sign.
 pub(super) async fn seal_new(broker: &mut Broker) -> Result<(), BrokerError> {
     match &broker.options.secret {
         Some(secret) if !secret.is_open() => {
@@ -128,7 +128,7 @@ pub(super) async fn seal_new(broker: &mut Broker) -> Result<(), BrokerError> {
     }
 }
 
-/// Keeps the markers of a sealed cluster on the broker, over one connection.
+/// Maintains the markers of a sealed cluster for the lifetime of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct SealKeeper {
     checked_at: Option<Instant>,
@@ -136,8 +136,9 @@ pub(crate) struct SealKeeper {
 }
 
 impl SealKeeper {
-    /// Checks the markers from time to time, and when the secret has changed: each of its names
-    /// is marked before a node has it alone, and removed when it is not accepted any more.
+    /// Checks the markers periodically and whenever the secrets change. A new secret gets its
+    /// marker before any node depends on that secret alone, and a retired secret's marker is
+    /// deleted.
     pub(crate) async fn keep(&mut self, broker: &mut Broker) -> Result<Sealing, BrokerError> {
         let Some(secret) = broker.options.secret.clone() else {
             return Ok(Sealing::Open);

@@ -22,19 +22,19 @@ use headcount_client::{build_client, cause};
 use headcount_model::is_unambiguous;
 use policies::Policy;
 
-/// The limit on connecting to one address.
+/// Timeout for connecting to one address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The limit on a lookup at one address, and on that of the policies after it.
+/// Timeout for a lookup at one address. The policy lookup that follows gets the same time again.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The most bytes of one response: enough for a hundred nodes.
+/// Maximum size of a response: enough for a hundred nodes.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
-/// The most queues that one request names, so that its URL stays within the limit of the broker.
+/// Maximum queue names per request, so that the URL stays within the broker's length limit.
 const FILTER_QUEUES_MAX: usize = 12;
 
-/// The status codes that report a wrong request.
+/// The HTTP status codes that get special handling.
 const UNAUTHORIZED: u16 = 401;
 const NOT_FOUND: u16 = 404;
 
@@ -48,8 +48,7 @@ pub struct ManagementUrl {
     password: String,
 }
 
-/// A text is not a URL of the management API. The error never repeats the text, which may contain a
-/// password.
+/// An invalid management API URL. The error never quotes the input, which may contain a password.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error(
     "not of the form http://user:password@host:15672 (or https://…), with every character of user \
@@ -114,7 +113,7 @@ pub enum ManagementError {
     NoAnswer {
         /// The address, without its password.
         url: String,
-        /// The fault.
+        /// What went wrong.
         detail: String,
     },
 }
@@ -122,9 +121,9 @@ pub enum ManagementError {
 /// The state of a node of the broker.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct NodeState {
-    /// Its name, such as `rabbit@host`.
+    /// The node's name, such as `rabbit@host`.
     pub name: String,
-    /// Whether it runs, according to the queried node.
+    /// Whether the node is running, according to the queried node.
     #[serde(default)]
     pub running: bool,
 }
@@ -141,14 +140,13 @@ pub struct QueueState {
     /// The members that are online.
     #[serde(default)]
     pub online: Vec<String>,
-    /// What the policies that match the queue set: an object, or an empty list; null if unknown.
+    /// The queue's effective policy: an object, or an empty list; null if unknown.
     #[serde(default, rename = "effective_policy_definition")]
     pub policy: Value,
 }
 
 impl QueueState {
-    /// The settings by which a policy lets the broker drop messages, or deliver them later than
-    /// the next ones.
+    /// Returns the policy settings that let the broker drop or reorder messages.
     #[must_use]
     pub fn harmful_settings(&self) -> Vec<String> {
         policies::harmful(&self.policy)
@@ -260,8 +258,8 @@ impl ManagementClient {
         })
     }
 
-    /// Finds the harmful policies of queues that came without any: before 4.2.5, RabbitMQ reports
-    /// them only with statistics. `None` if a request fails.
+    /// Fills in the policies of queues whose state lacks them: before 4.2.5, RabbitMQ reports
+    /// policies only along with statistics. Returns `None` if a request fails.
     async fn add_policies(
         &self,
         url: &ManagementUrl,
@@ -278,7 +276,8 @@ impl ManagementClient {
             let path = format!("api/{layer}/{vhost}");
             layers.push(self.get(url, &path).await.ok()??);
         }
-        // A match makes the broker list its queues, and most brokers need none.
+        // Matching a pattern makes the broker list its queues, so skip it if no policy can do harm,
+        // as is usual.
         if !layers.iter().flatten().any(Policy::is_suspect) {
             layers.clear();
         }
@@ -309,7 +308,7 @@ impl ManagementClient {
     ) -> Result<Option<A>, String> {
         let at = url.base.join(path).map_err(|error| error.to_string())?;
         let request = self.http.get(at).basic_auth(&url.user, Some(&url.password));
-        // Without the error's own text, which contains the URL.
+        // Report only the cause, because reqwest's own message contains the URL.
         let response = request.send().await.map_err(|error| cause(&error))?;
         match response.status().as_u16() {
             200 => {}

@@ -1,6 +1,7 @@
 //! The policies of the broker: which one is in effect for a queue, and which settings do harm.
 //!
-//! Invariant: this module is pure. Of policies with equal priority, the harmful one counts.
+//! Invariant: this module is pure. If policies tie on priority, the harmful one is assumed to
+//! apply.
 
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -21,7 +22,8 @@ const LIMITS: [&str; 2] = ["max-length", "max-length-bytes"];
 
 /// The settings of `definition` by which the broker drops messages, or changes their order.
 pub(super) fn harmful(definition: &Value) -> Vec<String> {
-    // A refused batch is not acknowledged. Quorum queues do not support `reject-publish-dlx`.
+    // `reject-publish` is safe, because a rejected batch is never acknowledged to a client. Quorum
+    // queues do not support `reject-publish-dlx`.
     let drops = definition["overflow"] != "reject-publish";
     let is_harmful = |name: &str| HARMFUL.contains(&name) || (drops && LIMITS.contains(&name));
     let names = definition.as_object().into_iter().flat_map(Map::keys);
@@ -42,15 +44,15 @@ pub(super) struct Policy {
 }
 
 impl Policy {
-    /// Whether it can do harm, also in combination with another one.
+    /// Whether the policy can do harm, alone or combined with another policy.
     pub(super) fn is_suspect(&self) -> bool {
         let overflow = self.definition.get("overflow");
         !harmful(&self.definition).is_empty()
             || overflow.is_some_and(|mode| mode != "reject-publish")
     }
 
-    /// A filter for the API's list of queues that leaves those of `queues` that match the pattern.
-    /// The broker evaluates it, because patterns are in its dialect, often with look-ahead.
+    /// Builds a regex for the API's queue list that selects the `queues` matching this policy. The
+    /// broker must evaluate the pattern, which uses its regex dialect and often has look-aheads.
     pub(super) fn filter(&self, queues: &[String]) -> String {
         // Filters ignore case, and policies do not.
         let (names, pattern) = (queues.join(r"\E|\Q"), &self.pattern);
@@ -64,7 +66,8 @@ impl Policy {
     }
 }
 
-/// The settings for a queue of type `kind`: those of one policy, overridden by one operator policy.
+/// The effective settings for a queue of type `kind`: the highest-priority policy, overridden by
+/// the highest-priority operator policy.
 pub(super) fn effective(layers: &[Vec<Policy>], queue: &str, kind: &str) -> Value {
     let chosen = layers.iter().filter_map(|policies| {
         let applying = policies

@@ -1,7 +1,7 @@
 //! The broker's credentials and certificates, which can change while a node runs.
 //!
-//! Invariant: every connection is opened with what the settings' files have at that moment. A file
-//! that became invalid changes nothing.
+//! Invariant: the credential files are reread for every connection. If a file has become invalid,
+//! the last valid credentials stay in use.
 
 use std::fmt;
 use std::sync::Arc;
@@ -19,19 +19,19 @@ pub struct BrokerAccess {
     pub authorities: Option<String>,
 }
 
-/// Reads the present credentials and certificates. The error says what is wrong with them.
+/// Callback that loads the current credentials and certificates, or explains why they are invalid.
 type ReadAccess = Arc<dyn Fn() -> Result<BrokerAccess, String> + Send + Sync>;
 
-/// Where the present credentials and certificates are; nowhere by default.
+/// Reloads credentials and certificates on demand. The default source provides none.
 #[derive(Clone, Default)]
 pub struct AccessSource {
     read: Option<ReadAccess>,
-    /// What was read last.
+    /// The result of the last successful load.
     last: Arc<Mutex<Option<BrokerAccess>>>,
 }
 
 impl AccessSource {
-    /// Credentials and certificates that `read` returns.
+    /// Creates a source that calls `read` for each load.
     #[must_use]
     pub fn new(read: impl Fn() -> Result<BrokerAccess, String> + Send + Sync + 'static) -> Self {
         Self {
@@ -40,7 +40,7 @@ impl AccessSource {
         }
     }
 
-    /// The present credentials and certificates, or else the last valid ones.
+    /// Reloads the credentials and certificates, falling back to the last valid ones on error.
     pub(crate) fn current(&self) -> Option<BrokerAccess> {
         let read = self.read.as_ref()?;
         let mut last = self.last.lock();

@@ -1,21 +1,21 @@
-//! The present errors of the broker's operations, for readiness checks.
+//! The current broker errors, for readiness checks.
 //!
-//! Invariant: errors are only reported, and no decision depends on them. Each purpose has at most
-//! one, the latest, until an operation for that purpose succeeds.
+//! Invariant: errors are only reported, and no decision depends on them. The latest error is kept
+//! for each purpose (such as "publishing") until an operation with that purpose succeeds.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-/// The present errors, by purpose; cheap to clone, and shared by the connections of a node.
+/// The current errors by purpose; cheap to clone, and shared by the connections of a node.
 #[derive(Debug, Clone, Default)]
 pub struct BrokerHealth(Arc<Mutex<BTreeMap<String, Noted>>>);
 
 #[derive(Debug)]
 struct Noted {
     error: String,
-    /// Whether it names a queue that does not answer. Other errors then often follow from it.
+    /// Whether the error names an unresponsive queue, which is often the cause of the other errors.
     is_of_queue: bool,
 }
 
@@ -24,7 +24,7 @@ impl BrokerHealth {
         self.insert(purpose, error, false);
     }
 
-    /// Notes an error that names a queue which does not answer.
+    /// Records an error that names an unresponsive queue.
     pub(crate) fn note_of_queue(&self, purpose: &str, error: String) {
         self.insert(purpose, error, true);
     }
@@ -36,19 +36,19 @@ impl BrokerHealth {
 
     pub(crate) fn clear(&self, purpose: &str) {
         let mut errors = self.0.lock();
-        // Usually there are none.
+        // The map is usually empty.
         if !errors.is_empty() {
             errors.remove(purpose);
         }
     }
 
-    /// One of the present errors, with its purpose.
+    /// Returns one current error with its purpose, preferring an error about an unresponsive queue.
     #[must_use]
     pub fn error(&self) -> Option<String> {
         self.queue_error().or_else(|| self.first(|_| true))
     }
 
-    /// The same of those that name a queue which does not answer.
+    /// Returns one current error about an unresponsive queue, with its purpose.
     #[must_use]
     pub fn queue_error(&self) -> Option<String> {
         self.first(|noted| noted.is_of_queue)

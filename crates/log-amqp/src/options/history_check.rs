@@ -1,24 +1,25 @@
 //! How a restored counter learns whether its history may join the cluster.
 //!
-//! Invariant: the log only asks. What can read stores and reach other partitions answers.
+//! Invariant: this crate only calls the check. The application implements it, because the check
+//! must read stores and reach other partitions.
 
 use std::fmt;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 
-/// What a merge with the restored stores of a node would do.
+/// The effect that merging a node's restored stores into the cluster would have.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum HistoryVerdict {
-    /// It would only add items.
+    /// The merge would only add items.
     Harmless,
-    /// It would do this.
+    /// The merge would do the harm that the text describes.
     Harmful(String),
-    /// That can't be told yet, for this reason.
+    /// The effect cannot be determined yet; the text gives the reason.
     Unknown(String),
 }
 
-/// Judges the restored stores of a node.
+/// Callback that checks whether a node's restored stores are safe to merge.
 #[derive(Clone)]
 pub struct HistoryCheck(pub Arc<dyn Fn() -> BoxFuture<'static, HistoryVerdict> + Send + Sync>);
 

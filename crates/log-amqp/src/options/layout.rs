@@ -1,6 +1,7 @@
-//! The layout of a cluster with several partitions, as the settings of a node give it.
+//! The configured layout of a cluster with several partitions.
 //!
-//! Invariant: pure. `identity::layout` compares it with the one on the broker.
+//! Invariant: this module is pure. `identity::layout` compares the configured layout with the
+//! layout stored on the broker.
 
 use std::sync::Arc;
 
@@ -9,44 +10,46 @@ use headcount_model::{CounterName, Division};
 /// What all nodes of a cluster with several partitions must agree on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Layout {
-    /// The prefix of the whole cluster. That of each partition begins with it.
+    /// The prefix of the whole cluster, which each partition's prefix extends.
     pub prefix: String,
-    /// How it is divided. Nodes may lack the last changes of the counters for a while.
+    /// How partitions are assigned to counters. A node may temporarily lack the latest membership
+    /// changes.
     pub division: Division,
-    /// The replicas of all partitions after these changes, in the order of the partitions.
+    /// The replicas of all partitions after the changes in `division`, ordered by partition.
     pub replicas_now: Arc<[PlacedReplica]>,
 }
 
 /// A replica of one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlacedReplica {
-    /// The prefix of its partition.
+    /// The prefix of the replica's partition.
     pub prefix: String,
-    /// Its name as a counter.
+    /// The replica's counter name.
     pub name: CounterName,
-    /// The number of the change since which it exists; 0 if it was founded.
+    /// The number of the membership change that added the replica; 0 for an initial replica.
     pub since: usize,
 }
 
-/// What the settings of a coordinator say about the counters of its partition.
+/// The counters that a coordinator's settings assign to one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NamedCounters {
-    /// The counters that they name.
+    /// The current counters.
     pub counters: Vec<CounterName>,
-    /// The counters whose place these have taken.
+    /// The counters that held the partition earlier and have been replaced.
     pub former: Vec<CounterName>,
-    /// The layout from which both follow.
+    /// The layout from which both lists are derived.
     pub layout: Option<Layout>,
 }
 
 impl Layout {
-    /// Whether a replica came with a change.
+    /// Whether a membership change added the replica `name`.
     pub(crate) fn is_added(&self, name: &CounterName) -> bool {
         let mut replicas = self.replicas_now.iter();
         replicas.any(|replica| replica.name == *name && replica.since > 0)
     }
 
-    /// What settings with only the first `changes` name for the partition with the prefix `own`.
+    /// Returns the counters of the partition with prefix `own` as they were after the first
+    /// `changes` membership changes.
     pub(crate) fn named_after(&self, changes: usize, own: &str) -> Option<NamedCounters> {
         let mut division = self.division.clone();
         division.counters = division.counters.after(changes);

@@ -24,16 +24,16 @@ use headcount_runtime::supervisor::Supervisor;
 /// The type of a counter's queues.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum QueueType {
-    /// Replicated. It confirms a message once a majority of its members has synced it.
+    /// A replicated queue, which confirms a message once a majority of its members has synced it.
     #[default]
     Quorum,
-    /// On one node of the broker, and only for a broker with a single node: nothing is acknowledged
-    /// while that node is down.
+    /// An unreplicated queue, only for single-node brokers: no post is acknowledged while the
+    /// queue's broker node is down.
     Classic,
 }
 
 impl QueueType {
-    /// The promise that queues of this type do not keep, if there is one.
+    /// Returns a warning if this queue type weakens durability.
     #[must_use]
     pub fn caveat(self) -> Option<&'static str> {
         (self == Self::Classic).then_some(
@@ -51,16 +51,15 @@ pub struct AmqpOptions {
     pub urls: Vec<AmqpUrl>,
     /// Certificates in PEM that are trusted for `amqps://` in addition to the system's.
     pub authorities: Option<String>,
-    /// Where the present credentials and certificates are read before each connection.
+    /// Reloads the credentials and certificates before each connection.
     pub access: AccessSource,
     /// Prefix of the names of all exchanges and queues.
     pub prefix: String,
-    /// How the cluster is divided, if these options are those of one of several partitions.
+    /// The cluster's layout, if these options belong to one of several partitions.
     pub layout: Option<Layout>,
-    /// The `frame_max` that connections ask for, in bytes; with none, the broker's.
+    /// The `frame_max` that connections request, in bytes; `None` accepts the broker's value.
     pub frame_bytes_max: Option<u32>,
-    /// The id of the cluster. Announcements of other clusters are ignored; with none, those of all
-    /// clusters are accepted.
+    /// The id of the cluster. Announcements from other clusters are ignored, unless this is `None`.
     pub cluster_id: Option<String>,
     /// The secret of the cluster, with which its nodes sign their announcements.
     pub secret: Option<ClusterSecret>,
@@ -68,29 +67,29 @@ pub struct AmqpOptions {
     pub partitioning: Partitioning,
     /// The type of the counters' queues.
     pub queue_type: QueueType,
-    /// The limit on connecting to one host.
+    /// Timeout for connecting to one host.
     pub connect_timeout: Duration,
     /// How long to wait for a confirm before the same batch is published again on a new channel.
     pub confirm_timeout: Duration,
     /// The interval of heartbeats on a connection, in whole seconds.
     pub heartbeat: Duration,
-    /// The most unacknowledged deliveries of a partition that a counter holds, and the MiB that
-    /// they may take while they wait.
+    /// Maximum unacknowledged deliveries per partition. Also caps the size, in MiB, of the batches
+    /// that wait for the counter.
     pub prefetch: u16,
     /// How often a coordinator reads the lengths of the queues.
     pub depth_interval: Duration,
-    /// Counters that this node knows before it has received an announcement. With several
-    /// addresses, their generation queues, and those of the announced ones, show which nodes of the
-    /// broker carry the cluster.
+    /// The counters that this node knows before any announcement arrives; announced counters are
+    /// added later. With several broker addresses, their generation queues show which broker nodes
+    /// carry the cluster.
     pub witnesses: Witnesses,
     /// The interval at which a node announces itself.
     pub presence_interval: Duration,
-    /// What the store of a counter is part of. Its service changes as the counter hears others; the
-    /// owner of the store keeps that.
+    /// The origin of a counter's store. Its service ids change as announcements from other counters
+    /// arrive, and the store's owner persists the changes.
     pub origin: Option<tokio::sync::watch::Sender<Origin>>,
-    /// Asked before the history of a restored counter joins the cluster.
+    /// Called before the history of a restored counter is merged into the cluster.
     pub history_check: Option<HistoryCheck>,
-    /// Shared by the copies of these options for the partitions of one node.
+    /// State shared between all partitions of one node.
     pub across_partitions: AcrossPartitions,
     /// Records the errors of the broker's operations.
     pub health: BrokerHealth,
@@ -105,14 +104,13 @@ impl AmqpOptions {
         self.urls.first().map_or("/", AmqpUrl::vhost)
     }
 
-    /// The number of partitions of the whole cluster, of which these options are for one.
+    /// The number of partitions in the whole cluster. These options cover only one of them.
     pub(crate) fn partitions_of_cluster(&self) -> u16 {
         let layout = self.layout.as_ref();
         layout.map_or(1, |layout| layout.division.partitioning.count())
     }
 
-    /// The URL that leads to the same place as `url` with the present credentials, and the present
-    /// certificates.
+    /// Returns `url` with freshly loaded credentials, and the freshly loaded certificates.
     pub(crate) fn credentials_now(&self, url: &AmqpUrl) -> (AmqpUrl, Option<String>) {
         let Some(BrokerAccess { urls, authorities }) = self.access.current() else {
             return (url.clone(), self.authorities.clone());

@@ -1,6 +1,6 @@
 //! URLs of the broker.
 //!
-//! Invariant: no text made of a URL contains its password; only connecting uses it.
+//! Invariant: the password is used only to connect, and never appears in formatted output.
 
 use std::fmt;
 use std::str::FromStr;
@@ -15,25 +15,25 @@ use headcount_model::is_unambiguous;
 #[derive(Clone, PartialEq, Eq)]
 pub struct AmqpUrl(AMQPUri);
 
-/// Why a text is not a URL of a broker. It never repeats the text, which may contain a password.
+/// Why a broker URL is invalid. The error never quotes the input, which may contain a password.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum AmqpUrlError {
-    /// It does not have the form of such a URL.
+    /// The input is not an AMQP URL.
     #[error("not of the form amqp://user:password@host:port/vhost (or amqps://…)")]
     Malformed,
-    /// It is ambiguous.
+    /// A reserved character is not percent-encoded, which makes the URL ambiguous.
     #[error(
         "a character in the user, the password or the virtual host must be percent-encoded: \
          @ as %40, / as %2F, # as %23, ? as %3F, % as %25"
     )]
     Unencoded,
-    /// Its host is an IPv6 address in brackets.
+    /// The host is an IPv6 address in brackets.
     #[error(
         "an IPv6 address in brackets is not supported as the host; use a name from DNS or \
          /etc/hosts"
     )]
     Ipv6,
-    /// It has parameters after a `?`.
+    /// The URL has a query string.
     #[error("parameters after a ? are not supported; use the options of headcount")]
     Parameters,
 }
@@ -49,7 +49,7 @@ impl AmqpUrl {
         &self.0
     }
 
-    /// Host, port and virtual host: where the URL leads, for any user.
+    /// The host, port and virtual host, which identify the endpoint regardless of credentials.
     pub(crate) fn place(&self) -> (&str, u16, &str) {
         let authority = &self.0.authority;
         (&authority.host, authority.port, &self.0.vhost)

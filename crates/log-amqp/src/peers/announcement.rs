@@ -1,7 +1,6 @@
 //! Announcements of nodes, and what a node concludes from them.
 //!
-//! Invariant: an announcement of another release is read as far as its fields are known, and no
-//! announcement changes a count.
+//! Invariant: unknown fields from other releases are ignored, and no announcement changes a count.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,24 +14,24 @@ use headcount_model::{CounterName, Epoch, Origin, Service};
 
 /// How long a silent node is remembered while the broker is connected.
 const SILENCE_MAX: Duration = Duration::from_secs(600);
-/// How long a silent node is taken to be alive: it allows for some missed announcements and a pause
-/// of its process.
+/// How long a silent node is presumed alive. Allows for a few missed announcements and a process
+/// pause.
 pub(crate) const LIVES_FOR: Duration = Duration::from_secs(10);
-/// How long to listen until every node that is alive must have been heard.
+/// How long a node must listen to receive an announcement from every live node.
 pub(crate) const HEARD_ALL_AFTER: Duration = Duration::from_secs(3);
-/// The most bytes of an announcement; a longer one is ignored.
+/// Maximum size of an announcement; longer ones are ignored.
 const ANNOUNCEMENT_BYTES_MAX: usize = 32 * 1024;
-/// The most nodes that are remembered. Without a secret, anybody who may publish on the broker can
-/// announce that many.
+/// Maximum nodes to remember. Without a secret, anyone who can publish on the broker can invent
+/// nodes.
 const NODES_MAX: usize = 512;
 
 /// The role of a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
-    /// It accepts posts and answers reads.
+    /// Accepts posts and answers reads.
     Coordinator,
-    /// It counts items.
+    /// Counts items.
     Counter,
     /// A role of a later release.
     #[default]
@@ -51,13 +50,13 @@ pub struct Announcement {
     pub role: Role,
     /// The name of the counter or coordinator.
     pub name: String,
-    /// The id of its cluster; empty in releases that do not have this field.
+    /// The cluster id; empty in releases without this field.
     pub cluster: String,
-    /// When its process started, in milliseconds since the Unix epoch.
+    /// When the process started, in milliseconds since the Unix epoch.
     pub started_at_ms: u64,
-    /// Its incarnation: random, new at every start.
+    /// The incarnation id, chosen at random at every start.
     pub life: u64,
-    /// The URL of its internal endpoint.
+    /// The URL of the node's internal endpoint.
     pub url: String,
     /// Whether a counter holds one of several partitions, and its node answers queries for all of
     /// its counters in one request.
@@ -71,10 +70,10 @@ pub struct Announcement {
     pub started: Option<bool>,
     /// A digest of a counter's position.
     pub position_digest: u64,
-    /// The counters that its settings name.
+    /// The counters that the node's settings name.
     pub named: Vec<String>,
-    /// The counters whose place others have taken, according to a coordinator's settings. It
-    /// publishes to them until they are removed.
+    /// The counters that have been replaced, according to a coordinator's settings. The coordinator
+    /// keeps publishing to them until they are removed.
     #[serde(skip_serializing_if = "is_default")]
     pub former: Vec<String>,
     /// The number of a counter's tenants.
@@ -83,38 +82,39 @@ pub struct Announcement {
     pub items: u64,
     /// The age of the last batch when a counter applied it, in milliseconds.
     pub lag_ms: u64,
-    /// The newest batch format that it reads.
+    /// The newest batch format that the node can read.
     pub wire_version: u8,
-    /// The counters to whose queues a coordinator publishes every batch from now on. All batches
-    /// that it appended without one of them are confirmed. Releases without this field published
-    /// to whatever queues were bound.
+    /// The counters to which a coordinator publishes every batch from now on. No batch that omitted
+    /// any of these counters is still in flight. Releases without this field published to all bound
+    /// queues.
     pub reaches: Option<Vec<String>>,
     /// The epoch of a coordinator, as 32 hex digits; absent in releases without this field.
     #[serde(skip_serializing_if = "Option::is_none", with = "epoch")]
     pub epoch: Option<Epoch>,
-    /// A counter's claim about its service, or those that a coordinator hears in any partition.
+    /// A counter's own service claim, or the claims that a coordinator relays from all partitions.
     #[serde(skip_serializing_if = "is_default")]
     pub services: Vec<ServiceClaim>,
-    /// Grows with each announcement of a life.
+    /// A sequence number that increases with each announcement of an incarnation.
     #[serde(skip_serializing_if = "is_default")]
     pub number: u64,
-    /// The lives that the node has heard, with the last number of each.
+    /// The incarnations that the node has heard from, as pairs of `life` and latest `number`.
     #[serde(skip_serializing_if = "is_default")]
     pub heard: Vec<(u64, u64)>,
-    /// Whether the node believes only what is signed with the cluster's secret.
+    /// Whether the node trusts only messages signed with the cluster's secret.
     #[serde(skip_serializing_if = "is_default")]
     pub sealed: bool,
     /// Whether this announcement was signed with the cluster's secret. The receiver sets it.
     #[serde(skip)]
     pub is_signed: bool,
-    /// Whether it may be a recorded one: its process signs, but has not heard the receiver. The
-    /// receiver sets it.
+    /// Whether this announcement could be a replay: it is signed, but the sender has not yet listed
+    /// the receiver in `heard`. Set by the receiver.
     #[serde(skip)]
     pub is_unmet: bool,
 }
 
 impl Announcement {
-    /// Whether it is a counter with restored history that is not admitted yet.
+    /// Whether the node is a counter whose restored history has not been admitted to the cluster
+    /// yet.
     #[must_use]
     pub fn is_arriving(&self) -> bool {
         self.role == Role::Counter && self.services.iter().any(|claim| claim.arriving)
@@ -127,16 +127,18 @@ impl Announcement {
 pub struct ServiceClaim {
     /// The service.
     pub service: Service,
-    /// The time of the backup that its store was made from, if that named the service.
+    /// The time of the backup that the store was restored from, if the backup identified its
+    /// service.
     pub backup_ms: Option<u64>,
-    /// Whether its store has restored history that is not admitted yet. Nobody reads from it then.
+    /// Whether the store has restored history that is not admitted yet. Such a store serves no
+    /// reads.
     pub arriving: bool,
-    /// Whether it is complete.
+    /// Whether the store is complete.
     pub complete: bool,
 }
 
 impl ServiceClaim {
-    /// The claim of a store. One that was admitted has a generation.
+    /// Builds a store's claim. A restored store counts as admitted once it has a generation.
     #[must_use]
     pub fn of(origin: &Origin, status: StoreStatus) -> Self {
         let identified = origin.restored.filter(|backup| backup.is_identified);
@@ -182,10 +184,9 @@ mod epoch {
 /// A node's last announcement and its time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sighting {
-    /// The announcement. It is shared, because every announcement of any node makes a new copy of
-    /// all sightings.
+    /// The announcement, in an `Arc` because every incoming announcement clones the map of nodes.
     pub announcement: Arc<Announcement>,
-    /// When it arrived, by the clock of the runtime.
+    /// When the announcement arrived, by the runtime's clock.
     pub seen_at: Instant,
 }
 
@@ -206,11 +207,12 @@ pub(crate) fn known_counters(nodes: &Nodes) -> Vec<CounterName> {
     names
 }
 
-/// Returns why a batch that some coordinator appends from now on may not reach the queue of
-/// `counter`. While there is a reason, the counter must not consider itself complete.
+/// Returns why some coordinator's future batches might not reach the queue of `counter`. The
+/// counter must not consider itself complete until this returns `None`.
 ///
-/// `nodes` were heard since `listening_since`. An announcement from before `lost_at`, when the
-/// counter lost its queue or first checked it, is ignored: it does not refer to the present queue.
+/// `nodes` holds the announcements received since `listening_since`. `lost_at` is when the counter
+/// lost or first checked its queue. Earlier announcements do not refer to the current queue, and so
+/// prove nothing.
 #[must_use]
 pub fn not_reached(
     nodes: &Nodes,
@@ -244,10 +246,10 @@ pub fn not_reached(
     None
 }
 
-/// Whether a coordinator that is alive at `now` names `counter` neither as a present one nor as a
-/// former one. While the counter was away, such a coordinator may have acknowledged batches without
-/// a copy for it. Releases that do not announce `reaches` published to all bound queues, so they do
-/// not count.
+/// Whether some live coordinator lists `counter` as neither a current nor a former counter. While
+/// the counter was offline, that coordinator may have acknowledged batches without publishing them
+/// to the counter. Releases without `reaches` are exempt, because they published to all bound
+/// queues.
 pub(crate) fn is_unnamed(nodes: &Nodes, counter: &CounterName, now: Instant) -> bool {
     coordinators_alive(nodes, now)
         .map(|sighting| &sighting.announcement)
@@ -255,7 +257,7 @@ pub(crate) fn is_unnamed(nodes: &Nodes, counter: &CounterName, now: Instant) -> 
         .any(|node| !includes(&node.named, counter) && !includes(&node.former, counter))
 }
 
-/// The coordinators that are taken to be alive at `now`.
+/// The coordinators that are presumed alive at `now`.
 pub(crate) fn coordinators_alive(nodes: &Nodes, now: Instant) -> impl Iterator<Item = &Sighting> {
     nodes.values().filter(move |sighting| {
         now.duration_since(sighting.seen_at) < LIVES_FOR
@@ -283,9 +285,9 @@ pub(crate) fn read(bytes: &[u8]) -> Option<AnnouncementMessage> {
     serde_json::from_slice(bytes).ok()
 }
 
-/// Records a message that arrived at `now`. The receiver has listened since `since`, and time
-/// without a listener does not count as silence. A counter's new incarnation replaces the earlier
-/// one, once the two have met.
+/// Records a message that arrived at `now`. Silence is measured only from `since`, when the
+/// receiver began to listen. A counter's new incarnation replaces the previous one as soon as its
+/// announcement is known not to be a replay.
 pub(crate) fn note(nodes: &mut Nodes, message: AnnouncementMessage, since: Instant, now: Instant) {
     nodes.retain(|node, sighting| {
         let (known, new) = (&sighting.announcement, &message.announcement);

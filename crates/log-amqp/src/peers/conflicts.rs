@@ -1,8 +1,8 @@
 //! Nodes that conflict with this one: nodes of another cluster with the same prefix, and a process
 //! with this node's name.
 //!
-//! Invariant: of two conflicting nodes, the one that started later ends and reports why. Until then
-//! neither uses anything of the other: nodes of another cluster are noted, but are not peers.
+//! Invariant: of two conflicting nodes, the one that started later exits and reports why. Until
+//! then neither uses the other: nodes of another cluster are recorded, but are not peers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,10 +11,10 @@ use tokio::time::Instant;
 
 use super::announcement::{Announcement, Nodes, Role, Sighting};
 
-/// How long a conflicting node must have announced itself. A process that is just stopping, because
-/// its counter moves, does not conflict.
+/// How long another node must keep announcing itself to count as a conflict. This tolerates the old
+/// process of a moved counter while it shuts down.
 const ANNOUNCED_MIN: Duration = Duration::from_secs(3);
-/// How long ago it may have announced itself last.
+/// A node that has been silent for longer than this no longer conflicts.
 const SILENT_MAX: Duration = Duration::from_secs(3);
 
 /// Whether a node of cluster `theirs` belongs to cluster `ours`. Nodes of releases that do not
@@ -32,7 +32,7 @@ pub struct ConflictDetector {
 }
 
 impl ConflictDetector {
-    /// Creates the detector of the node `node`, with its announcement at the start.
+    /// Creates the detector for `node`, whose initial announcement is `own`.
     #[must_use]
     pub fn new(node: String, own: Announcement) -> Self {
         Self {
@@ -42,7 +42,8 @@ impl ConflictDetector {
         }
     }
 
-    /// Why this node must end, given all nodes that announced themselves; none if it need not.
+    /// Returns why this node must exit, if it must. `everybody` includes the nodes of other
+    /// clusters.
     pub fn look(&mut self, everybody: &Nodes, now: Instant) -> Option<String> {
         let mut why = None;
         for (node, sighting) in everybody {
@@ -62,8 +63,8 @@ impl ConflictDetector {
                 why.get_or_insert(conflict);
             }
         }
-        // Entries expire by time, not by presence in `everybody`: of two incarnations of a counter,
-        // it contains only the one that announced itself last.
+        // Entries expire by time, not when they leave `everybody`. Two incarnations of a counter
+        // keep replacing each other in that map.
         self.announced
             .retain(|_, (_, last)| now.duration_since(*last) <= SILENT_MAX);
         why
@@ -190,7 +191,7 @@ mod tests {
         assert_eq!(verdict(own(), recorded), None, "it may not run any more");
     }
 
-    /// This process may have been stopped between two looks.
+    /// The detector's own process may have been paused between two checks.
     #[test]
     fn one_that_was_heard_for_long_is_a_conflict_only_until_it_falls_silent() {
         let start = Instant::now();

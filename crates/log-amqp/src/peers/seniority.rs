@@ -1,16 +1,16 @@
 //! Which replicas are known to have received every batch while their partition moves.
 //!
-//! Invariant: a coordinator publishes to every replica that is as old as its settings and has a
-//! queue, but may not know of younger ones. A move proves that they have caught up only when it
-//! removes the former replicas. Until then, a new replica is no witness for those before it.
+//! Invariant: a coordinator publishes to every replica that its settings know and that has a queue,
+//! but may be unaware of newer replicas. New replicas are proven to have caught up only when the
+//! move removes the former replicas. Until then, a new replica cannot make an older one complete.
 
 use tokio::time::Instant;
 
 use super::announcement::{Announcement, Nodes, coordinators_alive};
 use headcount_model::{is_senior_replica, is_younger_replica};
 
-/// Why `replica` may lack batches of a coordinator that missed a change of the counters, although
-/// it is complete; `None` if no coordinator that is alive at `now` tells of a move.
+/// Returns why `replica`, although complete, may lack batches from a coordinator that missed a
+/// membership change. Returns `None` if no live coordinator reports a move.
 #[must_use]
 pub fn may_be_bypassed(nodes: &Nodes, replica: &str, now: Instant) -> Option<String> {
     coordinators_alive(nodes, now).find_map(|node| bypassed_at(&node.announcement, replica))
@@ -31,10 +31,10 @@ pub fn cannot_complete(nodes: &Nodes, own: &str, peer: &str, now: Instant) -> Op
 }
 
 fn bypassed_at(coordinator: &Announcement, replica: &str) -> Option<String> {
-    // Releases that do not tell published to every queue.
+    // Releases without `reaches` published to every queue.
     let reaches = coordinator.reaches.as_ref()?;
     let Announcement { named, former, .. } = coordinator;
-    // Until it has looked at the queues, every former counter may have one.
+    // Until the coordinator has checked the queues, assume that every former counter still has one.
     let has_looked = named.iter().all(|name| reaches.contains(name));
     let mut leaving = former
         .iter()

@@ -1,7 +1,8 @@
 //! Which service the counters belong to, and whether restored history may join them.
 //!
-//! Invariant: history is refused only if it can't be the past of this cluster. A merge can't be
-//! undone, so a store that arrives teaches nobody its service before it is admitted.
+//! Invariant: restored history is refused only if it cannot be this cluster's own past. A merge is
+//! irreversible, so no node adopts the service id of a restored store before that store is
+//! admitted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,9 +14,9 @@ use tokio::time::Instant;
 use super::announcement::{Announcement, Nodes, Role, ServiceClaim};
 use headcount_model::{CounterName, Service};
 
-/// How long a claim is believed without being repeated.
+/// How long a claim stays valid without being announced again.
 const CLAIM_AGE_MAX: Duration = Duration::from_secs(3);
-/// The most claims that a coordinator passes on. One service has few.
+/// Maximum claims that a coordinator relays. A single service produces only a few.
 const RELAYED_MAX: usize = 16;
 
 fn present(nodes: &Nodes) -> impl Iterator<Item = &Announcement> {
@@ -27,12 +28,12 @@ fn present(nodes: &Nodes) -> impl Iterator<Item = &Announcement> {
         .filter(|announcement| !announcement.is_unmet)
 }
 
-/// The present claims among `nodes`: of counters, and of those that coordinators hear.
+/// Returns the unexpired claims in `nodes`, whether made by counters or relayed by coordinators.
 pub fn claims(nodes: &Nodes) -> impl Iterator<Item = &ServiceClaim> {
     present(nodes).flat_map(|node| &node.services)
 }
 
-/// Whether counter `own` hears a peer, or a coordinator by which it has none.
+/// Whether counter `own` has heard from a peer, or from a coordinator that names no other counter.
 pub(crate) fn has_heard_cluster(own: &CounterName, nodes: &Nodes) -> bool {
     present(nodes).any(|node| match node.role {
         Role::Counter => node.name != own.as_str(),
@@ -46,17 +47,17 @@ pub(crate) fn has_complete(nodes: &Nodes) -> bool {
         || present(nodes).any(|node| node.complete && node.services.is_empty())
 }
 
-/// What the partitions of one node share; they do not hear each other on the broker.
+/// State shared by the partitions of one node, which do not receive each other's announcements.
 #[derive(Debug, Clone, Default)]
 pub struct AcrossPartitions {
-    /// The claims that a coordinator has heard from counters, and when.
+    /// The claims that a coordinator has received from counters, each with its latest arrival time.
     heard: Arc<Mutex<BTreeMap<ServiceClaim, Instant>>>,
-    /// Whether a counter has told all partitions that the cluster is restored.
+    /// Whether this node has notified all partitions that the cluster is being restored.
     pub(crate) has_told_all: Arc<tokio::sync::Mutex<bool>>,
 }
 
 impl AcrossPartitions {
-    /// Notes the claims of the counters among `nodes`.
+    /// Records the claims of the counters among `nodes`.
     pub fn note(&self, nodes: &Nodes) {
         let mut heard = self.heard.lock();
         for node in nodes
@@ -66,7 +67,8 @@ impl AcrossPartitions {
             let claim = node.announcement.services.first();
             if let Some(claim) = claim.filter(|_| !node.announcement.is_unmet) {
                 let mut claim = claim.clone();
-                // Each counter has an id of its own too, which would make all claims differ.
+                // Keep only the service's name. Each counter's own id would make every claim
+                // distinct.
                 if claim.backup_ms.is_none() {
                     claim.service = Vec::from_iter(claim.service.name()).into();
                 }
@@ -77,7 +79,7 @@ impl AcrossPartitions {
         heard.retain(|_, at| at.elapsed() < CLAIM_AGE_MAX);
     }
 
-    /// The claims to pass on, the oldest service first.
+    /// Returns the claims to relay, oldest service first.
     #[must_use]
     pub fn relayed(&self) -> Vec<ServiceClaim> {
         self.heard
@@ -89,20 +91,20 @@ impl AcrossPartitions {
     }
 }
 
-/// How restored history relates to the cluster at which it arrives.
+/// How restored history relates to the cluster that it is about to join.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Relation {
-    /// It is of this service, or nothing tells.
+    /// The history belongs to this service, or there is no evidence to the contrary.
     Fits,
-    /// The cluster began without it, after the backup: somebody started it too early.
+    /// The cluster was started after the backup was taken, but before it was restored.
     Precedes,
-    /// The cluster ran at the time of the backup, as this other service.
+    /// The cluster was already running as this other service when the backup was taken.
     Beside(Service),
     /// Other stores are restored from this other service.
     Contradicts(Service),
 }
 
-/// Judges a store whose backup is of `taken_at_ms`, by the claims that it has heard.
+/// Classifies a store restored from a backup taken at `taken_at_ms`, given the claims in `heard`.
 pub(crate) fn relate(own: &ServiceClaim, taken_at_ms: u64, heard: &[ServiceClaim]) -> Relation {
     let is_own = |claim: &ServiceClaim| claim.service.is_same(&own.service);
     let admitted = heard.iter().filter(|claim| !claim.arriving);
@@ -115,7 +117,7 @@ pub(crate) fn relate(own: &ServiceClaim, taken_at_ms: u64, heard: &[ServiceClaim
     if let Some(other) = restored.filter(|_| own.backup_ms.is_some()) {
         return Relation::Contradicts(other.service.clone());
     }
-    // A counter that lost its disk has drawn an id that means nothing.
+    // Ignore incomplete counters: a counter that lost its disk has a new, meaningless id.
     let running = admitted.filter(|claim| claim.complete);
     match running.filter_map(|claim| claim.service.name()).min() {
         None => Relation::Fits,
@@ -135,7 +137,8 @@ mod tests {
     use super::*;
     use headcount_model::ServiceId;
 
-    /// The claim of a service that began at a time, with the traits that `words` name.
+    /// Builds the claim of a service that began at `began_at_ms`. Keywords in `words` set its
+    /// flags.
     fn claim(began_at_ms: u64, words: &str) -> ServiceClaim {
         ServiceClaim {
             service: vec![ServiceId::new(began_at_ms, 0)].into(),

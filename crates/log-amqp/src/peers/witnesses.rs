@@ -1,6 +1,6 @@
 //! The counters whose generation queues show which nodes of the broker carry the cluster.
 //!
-//! Invariant: a name that no counter has changes nothing, because its queue does not exist.
+//! Invariant: the name of a nonexistent counter is harmless, because it has no queue.
 
 use std::sync::Arc;
 
@@ -9,13 +9,13 @@ use parking_lot::Mutex;
 use super::announcement::{Announcement, Role};
 use headcount_model::CounterName;
 
-/// The most names. Without a secret, anybody who may publish on the broker can announce some.
+/// Maximum names to keep. Without a secret, anyone who can publish on the broker can invent names.
 const WITNESSES_MAX: usize = 64;
 
-/// The names that a node knows from its settings, and those that it has heard. Clones share them.
+/// The counter names that a node knows from its settings and from announcements; shared by clones.
 ///
-/// One queue with a message proves that a node of the broker carries the cluster. That of a counter
-/// that has just joined is still empty.
+/// One non-empty generation queue proves that a broker node carries the cluster. A single name is
+/// not enough, because the queue of a counter that has just joined is still empty.
 #[derive(Debug, Clone, Default)]
 pub struct Witnesses(Arc<Mutex<Vec<CounterName>>>);
 

@@ -1,6 +1,6 @@
-//! The appending end: a publisher for each partition, and a monitor of the counters' queues.
+//! The producer side of the log: a publisher per partition, and a monitor of the counters' queues.
 //!
-//! Invariant: an append succeeds only once every queue that it is for has confirmed it.
+//! Invariant: an append succeeds only after every target queue has confirmed the batch.
 
 mod outcome;
 mod partition_publisher;

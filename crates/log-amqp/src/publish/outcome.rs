@@ -1,4 +1,4 @@
-//! How an attempt to publish a batch ended, and what to do next. Decisions only.
+//! Classifies the result of a publish attempt and decides what to do next, without any I/O.
 //!
 //! Invariant: an attempt succeeded only if every copy was acknowledged and none returned, and a
 //! batch is given up only if no retry can succeed.
@@ -10,20 +10,20 @@ use crate::broker::{BrokerError, Missing};
 use headcount_log::wire::OVERHEAD_BYTES;
 use headcount_model::{ITEM_HASH_BYTES, ITEM_ID_CHARS_MAX, TENANT_CHARS_MAX, VERSION_BYTES_MAX};
 
-/// Confirms that may time out in a row before the connection is replaced, not only the channel.
+/// After this many consecutive confirm timeouts, the connection is replaced, not just the channel.
 const CONFIRMS_LOST_MAX: u32 = 2;
-/// Attempts in a row that may be returned although everything was declared. After them another
-/// connection is used: this connection's broker node may not know what another node has.
+/// After this many consecutive returns despite redeclaring, the connection is replaced, because its
+/// broker node may not know about queues that were declared on another node.
 const RETURNS_MAX: u32 = 2;
-/// Refusals that no retry cures: a message too large, an exceeded limit of the broker, and a
-/// missing permission. Publishing requires the right to write to `amq.default`.
+/// Errors that a retry cannot fix: an oversized message, an exceeded broker limit, and a missing
+/// permission. Publishing requires write permission on `amq.default`.
 const PERMANENT: [AMQPSoftError; 3] = [
     AMQPSoftError::CONTENTTOOLARGE,
     AMQPSoftError::PRECONDITIONFAILED,
     AMQPSoftError::ACCESSREFUSED,
 ];
-/// The least `max_message_size` that works: more than an announcement usually has, and more than a
-/// batch of one item, which cannot be split.
+/// The smallest supported `max_message_size`. Fits a typical announcement and any single-item
+/// batch, which cannot be split.
 const MESSAGE_BYTES_MIN: usize = 16 * 1024;
 const _: () = {
     const CHAR_BYTES_MAX: usize = 4;
@@ -56,7 +56,7 @@ pub(super) enum Outcome {
 /// What to do after an attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum NextStep {
-    /// Report success: the batch is in every queue that it is for.
+    /// Report success: the batch is in every target queue.
     Durable,
     /// Publish the same batch again, on a new channel.
     FreshChannel,
@@ -64,7 +64,7 @@ pub(super) enum NextStep {
     FreshConnection,
     /// Publish the same batch again, after everything is declared again.
     DeclareAgain,
-    /// Report that no queue has any of it or ever will, so that it is appended in smaller batches.
+    /// Report that the batch has reached no queue and never will, so that the caller can split it.
     TooLarge { bytes_max: usize },
     /// Report that the batch can never be appended.
     Refused(String),
@@ -93,8 +93,8 @@ pub(super) fn next_step(outcome: &Outcome, is_coordinator: bool, history: Histor
             NextStep::FreshConnection
         }
         Outcome::TimedOut => NextStep::FreshChannel,
-        // After an earlier attempt, over another connection to a broker node with another limit,
-        // some queues may have the batch.
+        // Splitting is safe only on the first attempt. An earlier attempt may have reached some
+        // queues through a broker node with a higher limit.
         &Outcome::TooLarge { bytes_max } if !history.tried && bytes_max >= MESSAGE_BYTES_MIN => {
             NextStep::TooLarge { bytes_max }
         }
@@ -115,7 +115,7 @@ pub(super) fn next_step(outcome: &Outcome, is_coordinator: bool, history: Histor
     }
 }
 
-/// How an attempt ended, given the results of its copies: the worst of them.
+/// Combines the confirms for all copies of a batch. The worst result wins.
 pub(super) fn outcome(confirmations: Vec<lapin::Result<Confirmation>>) -> Outcome {
     let mut failed: Option<BrokerError> = None;
     let mut confirmed = Vec::with_capacity(confirmations.len());
@@ -150,7 +150,7 @@ mod tests {
     use super::*;
     use crate::broker::error::refusal;
 
-    /// A refusal; of a missing exchange if the code is 404.
+    /// A failure with the AMQP reply `code`; 404 stands for a missing exchange.
     fn failed(code: u16) -> Outcome {
         Outcome::Failed(refusal(code, "NOT_FOUND - no exchange 'x' in vhost '/'"))
     }

@@ -1,4 +1,4 @@
-//! Publishing the batches of one partition: one at a time, with retries until it is confirmed.
+//! Publishes the batches of one partition one at a time, retrying each until it is confirmed.
 //!
 //! Invariant: a coordinator's batch is confirmed once each counter that it publishes to has a copy
 //! in its queue. Every copy must be acknowledged and none returned: the broker also acknowledges a
@@ -24,13 +24,13 @@ use headcount_log::{AppendError, wire};
 use headcount_model::{Batch, BatchId, CounterName, Partition};
 use headcount_telemetry::{self as telemetry, traced};
 
-/// The longest wait for a new declaration before the batch is published anyway.
+/// How long to wait for queues to be redeclared before publishing anyway.
 const DECLARATION_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The purpose of its channels, in errors of the broker.
+/// The label for this publisher's errors in `BrokerHealth`.
 const PURPOSE: &str = "a channel for publishing";
 
-/// State of the task of a partition.
+/// The state of one partition's publishing task.
 pub(super) struct PartitionPublisher {
     publishing: Arc<Publishing>,
     partition: Partition,
@@ -54,9 +54,8 @@ impl PartitionPublisher {
         publisher
     }
 
-    /// Publishes to the present targets from now on. Call this only while everything published is
-    /// confirmed or will be published again: the announcement that a counter is reached relies on
-    /// it.
+    /// Switches to the current targets. Call this only when every published batch is confirmed or
+    /// will be republished, because the new targets are then announced as reached.
     fn adopt(&mut self) {
         let targets = self.targets.borrow_and_update().clone();
         let names = Names::new(&self.publishing.options);
@@ -87,7 +86,8 @@ impl PartitionPublisher {
                     let health = &self.publishing.options.health;
                     health.note(PURPOSE, error.to_string());
                     tracing::warn!(%error, "opening a channel for publishing failed; retrying");
-                    // A blocked broker opens no channel, on no other connection either.
+                    // Reconnecting would not help: a blocked broker opens no channel on any
+                    // connection.
                     if !self.publishing.is_blocked() {
                         self.publishing.reconnect.notify_one();
                     }
@@ -130,8 +130,8 @@ impl PartitionPublisher {
             noted.note(at, &confirmation);
             Ok(confirmation)
         });
-        // The broker may refuse one copy while another is still being written; that one then fails
-        // without the broker's reply.
+        // Collect every result. If the broker refuses one copy while another is being written, the
+        // other copy's error lacks the broker's reply.
         let confirmed = futures_util::future::join_all(copies);
         let mut confirmed = std::pin::pin!(confirmed);
         loop {
@@ -139,15 +139,16 @@ impl PartitionPublisher {
             let wait = self.publishing.options.confirm_timeout;
             match tokio::time::timeout(wait, &mut confirmed).await {
                 Ok(confirmations) => return outcome(confirmations),
-                // A blocked broker has not read the batch: another attempt would only add to what
-                // it must read.
+                // A blocked broker has not read the batch yet, so a retry would only add to its
+                // backlog.
                 Err(_) if was_blocked || self.publishing.is_blocked() => {}
                 Err(_) => return Outcome::TimedOut,
             }
         }
     }
 
-    /// Has everything declared again; returns whether that was done.
+    /// Asks the queue monitor to redeclare everything. Returns whether the monitor finished in
+    /// time.
     async fn declare_again(&self) -> bool {
         let (done, declared) = oneshot::channel();
         if self.publishing.declare_again.send(done).await.is_err() {
@@ -158,7 +159,7 @@ impl PartitionPublisher {
     }
 }
 
-/// Publishes one batch after the other until nobody can append any more.
+/// Publishes batches in order until all senders of `appends` are dropped.
 pub(super) async fn run(mut publisher: PartitionPublisher, mut appends: mpsc::Receiver<Append>) {
     let mut status = publisher.publishing.status.subscribe();
     loop {
@@ -254,8 +255,7 @@ fn note(outcome: &Outcome, history: &mut History) {
     }
 }
 
-/// Counts an attempt after which some queues have not confirmed a batch, and logs it.
-/// `failure` is how the attempt ended, and `step` what follows.
+/// Counts and logs an attempt that the queues of `counters` did not confirm.
 fn log_unconfirmed(
     failure_log: &mut FailureLog,
     failure: &Outcome,

@@ -1,8 +1,8 @@
-//! The appending end: it publishes batches to the queues of the counters.
+//! The producer side of the log, which publishes batches to the counters' queues.
 //!
-//! Invariant: an accepted batch is published until every queue that it is for has confirmed it,
-//! even if nobody waits for it any more. Each partition has one batch in flight, so that a returned
-//! message belongs to that batch.
+//! Invariant: an accepted batch is retried until every target queue has confirmed it, even if the
+//! caller stops waiting. Each partition has one batch in flight, so a returned message always
+//! belongs to that batch.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -24,13 +24,13 @@ use headcount_log::{AppendError, Log};
 use headcount_model::{Batch, CounterName, NewItems, Partition};
 use headcount_runtime::supervisor::{Ended, Task};
 
-/// Appends that may wait for a partition; each epoch has one in flight.
+/// Maximum queued appends per partition. Each epoch has one append in flight.
 const APPENDS_WAITING_MAX: usize = 64;
-/// Requests for a new declaration that may wait; one declaration serves all of them.
+/// Maximum queued requests to redeclare. One declaration serves all of them.
 const DECLARATIONS_WAITING_MAX: usize = 16;
 
-/// The appending end of a cluster's log; cheap to clone. Its tasks end when the last clone is
-/// dropped and all accepted batches are confirmed.
+/// The producer side of a cluster's log; cheap to clone. The background tasks end when the last
+/// clone is dropped and all accepted batches are confirmed.
 #[derive(Clone)]
 pub struct AmqpLog {
     partitions: Arc<BTreeMap<Partition, mpsc::Sender<Append>>>,
@@ -39,8 +39,8 @@ pub struct AmqpLog {
 }
 
 impl AmqpLog {
-    /// Starts to connect and declare; appends wait for both. Must be called on a Tokio runtime,
-    /// which runs its tasks.
+    /// Connects and declares in the background; appends wait for both. Must be called on a Tokio
+    /// runtime, which runs the background tasks.
     #[must_use]
     pub fn start(options: AmqpOptions, role: AmqpRole) -> Self {
         let options = Arc::new(options);
@@ -68,7 +68,7 @@ impl AmqpLog {
         let monitor = QueueMonitor::new(Arc::clone(&publishing), role, declarations, asked);
         let monitor = supervisor.spawn(Task::QueueMonitor, async {
             queue_monitor::run(monitor).await;
-            // The publishers have been given the reason why nothing can be appended.
+            // The publishers learn of the fatal error through `LogStatus::fatal`.
             Ended::Done
         });
         let beside = Arc::new(AbortOnDrop([link, monitor]));
@@ -92,13 +92,14 @@ impl AmqpLog {
         }
     }
 
-    /// Lets a coordinator use other names, without an interruption. [`LogStatus::named`] shows when
-    /// it does. Counters that it no longer names get all batches until they are removed.
+    /// Switches a coordinator to another set of counters without interrupting appends.
+    /// [`LogStatus::named`] shows when the switch has taken effect. Counters that are no longer
+    /// named still receive every batch until they are removed.
     pub fn rename(&self, named: NamedCounters, when: Rename) {
         self.renames.send_replace(Some((named, when)));
     }
 
-    /// The state of the log, and its changes.
+    /// Subscribes to the log's status.
     #[must_use]
     pub fn status(&self) -> watch::Receiver<LogStatus> {
         self.status.clone()
@@ -116,12 +117,12 @@ impl Log for AmqpLog {
         let sent = appends.send(Append { batch, done }).await;
         sent.map_err(|_| AppendError::OutcomeUnknown)?;
         confirmed.await.map_err(|_| AppendError::OutcomeUnknown)??;
-        // The counters have not applied it yet, so the new items are unknown.
+        // The counters have not applied the batch yet, so the new items are unknown.
         Ok(None)
     }
 }
 
-/// Tasks that work for the publishers, and end with the last of them.
+/// Background tasks that are aborted when the last partition publisher ends.
 struct AbortOnDrop([JoinHandle<()>; 2]);
 
 impl Drop for AbortOnDrop {
@@ -148,7 +149,7 @@ async fn keep_connected(
             }
         };
         dialer.clear_error();
-        // Requests for another connection from before this one are satisfied by it.
+        // This connection satisfies any pending request to reconnect.
         let _ = publishing.reconnect.notified().now_or_never();
         connected.send_replace(Some(Arc::clone(&link.connection)));
         tokio::select! {
@@ -164,8 +165,8 @@ async fn keep_connected(
     }
 }
 
-/// Checks, as far as the broker node knows, that what is published over a connection reaches the
-/// counters. With one address there is no alternative, so nothing is checked.
+/// Checks that the connected broker node is not isolated, so that published batches reach the
+/// counters. With a single address there is no alternative, so nothing is checked.
 async fn may_publish(broker: &mut Broker) -> Result<ProbeResult, BrokerError> {
     if broker.options.urls.len() < 2 {
         return Ok(ProbeResult::Cluster);
@@ -205,8 +206,9 @@ async fn watch_link(publishing: &Publishing, link: &mut Link) {
     }
 }
 
-/// The counters that a node publishes to before it has checked the queues. They are announced as
-/// reached, which can't be taken back, so none is of a change that may yet be postponed.
+/// The counters that a node publishes to before it has checked the queues. Announcing a counter as
+/// reached is irreversible, so this excludes counters added by a membership change, which may still
+/// be postponed.
 fn first_targets(role: &AmqpRole, layout: Option<&Layout>) -> BTreeSet<CounterName> {
     let is_sure = |name: &&CounterName| layout.is_none_or(|layout| !layout.is_added(name));
     match role {

@@ -1,14 +1,13 @@
-//! Monitoring of queues by the appending end: it declares what publishing needs, and watches the
-//! queues. It has its own connection, because a blocked broker stops to read from a connection that
-//! publishes.
+//! Declares the objects that publishing needs, and watches the counters' queues. The monitor has
+//! its own connection, because a blocked broker stops reading from connections that publish.
 //!
 //! Invariant: a coordinator declares after its start, when a message was returned, and when it
 //! finds a queue or an exchange missing.
 //!
-//! A running coordinator takes other counters from its settings, because partitions move. It
-//! declares for them as a coordinator that starts would, and its layout changes with its names,
-//! never before. It reports names only once every batch has a copy for each of them, and for each
-//! former counter that has a queue.
+//! When partitions move, a running coordinator switches to a new set of counters (a *rename*). The
+//! monitor declares their queues as it would at startup, and switches the layout together with the
+//! counters, never earlier. It reports the new set only once every batch goes to each new counter
+//! and to each former counter that still has a queue.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,22 +28,22 @@ use crate::peers::announcement::known_counters;
 use crate::peers::{Nodes, Role};
 use headcount_model::CounterName;
 
-/// Interval at which a coordinator with names that are not due checks whether another one has
-/// stored them. Each check in vain costs a channel and a line in the broker's log.
+/// How often a coordinator with a deferred rename checks whether another coordinator has stored the
+/// change. Each miss costs a channel and a line in the broker's log.
 const STORED_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How long a coordinator that starts listens for the replicas that a change would replace. They
-/// announce themselves each second.
+/// How long a starting coordinator waits to hear from the replicas that a membership change would
+/// replace. Replicas announce themselves every second.
 const REPLACED_WAIT: Duration = Duration::from_secs(5);
 
-/// State of the task.
+/// The state of the monitor task.
 pub(super) struct QueueMonitor {
     publishing: Arc<Publishing>,
     role: AmqpRole,
     declarations: mpsc::Receiver<oneshot::Sender<()>>,
-    /// The counters without a queue that the log has named.
+    /// The counters whose missing queue has already been logged.
     logged_missing: Mutex<Vec<CounterName>>,
-    /// With the layout of the names in `role`.
+    /// The options, with the layout that matches the counters in `role`.
     options: Arc<AmqpOptions>,
     renaming: Renaming,
 }
@@ -70,7 +69,8 @@ impl QueueMonitor {
         }
     }
 
-    /// Logs which counters still have no queue. One that has just joined declares it itself.
+    /// Logs the counters whose queue was missing in two consecutive checks. A single miss is
+    /// normal, because a counter that has just joined declares its own queue.
     fn log_missing(&self, before: &[CounterName], missing: &[CounterName]) {
         let lasting = missing.iter().filter(|counter| before.contains(counter));
         let lasting: Vec<CounterName> = lasting.cloned().collect();
@@ -98,9 +98,9 @@ impl QueueMonitor {
         back.map(|(name, _)| name.clone()).collect()
     }
 
-    /// Notes that the broker has just answered the coordinator. One that was cut off or paused for
-    /// so long that a partition may have moved must know all changes: it would publish to queues
-    /// that are about to be deleted.
+    /// Records contact with the broker. A coordinator that was disconnected or paused long enough
+    /// for a partition to move must first check that it knows all membership changes. Otherwise it
+    /// could publish to queues that are about to be deleted.
     async fn attend(&mut self, broker: &mut Broker) -> Result<(), BrokerError> {
         let was_away = self
             .publishing
@@ -120,7 +120,8 @@ impl QueueMonitor {
         *self.publishing.declared.borrow()
     }
 
-    /// Lets publishing begin. A coordinator that is ready knows which formats it may append.
+    /// Lets publishing begin. Reads the agreed batch format first, so that a ready coordinator
+    /// always knows which formats it may append.
     async fn report_declared(&self, broker: &mut Broker) -> Result<(), BrokerError> {
         if self.publishing.is_coordinator {
             let version = formats::marked(broker).await?;
@@ -152,11 +153,11 @@ impl QueueMonitor {
         Ok(())
     }
 
-    /// Declares the `replaced` marker if this broker replaced another one: the cluster was
-    /// bootstrapped when this node declared, and is not any more.
+    /// Declares the `replaced` marker if the `founded` marker has vanished since this node
+    /// declared, which means that the broker was replaced.
     async fn mark_if_replaced(&self, broker: &mut Broker) -> Result<(), BrokerError> {
         if self.is_declared() && !broker.has(&Marker::Founded).await? {
-            // Otherwise this broker node may be about to join the others, which carry the cluster.
+            // Rule out an isolated broker node that has yet to rejoin the others.
             cluster_probe::check_founding(broker).await?;
             broker.mark(&Marker::Replaced).await?;
         }
@@ -170,7 +171,7 @@ impl QueueMonitor {
             .send_modify(|status| status.fatal = Some(why));
     }
 
-    /// The names in use; `None` for a counter.
+    /// The counters that this coordinator currently uses; `None` if this node is a counter.
     fn named(&self) -> Option<NamedCounters> {
         match &self.role {
             AmqpRole::Coordinator {
@@ -184,7 +185,7 @@ impl QueueMonitor {
         }
     }
 
-    /// The names that were asked for, unless they are in use.
+    /// The requested set of counters, if it differs from the current set.
     fn next_named(&self) -> Option<(NamedCounters, Rename)> {
         let asked = self.renaming.asked.borrow().clone();
         asked.filter(|(asked, _)| self.named().is_some_and(|named| named != *asked))
@@ -208,19 +209,21 @@ impl QueueMonitor {
         }
     }
 
-    /// Before anything is declared: begins with the names that were asked for last, as after a
-    /// restart. The present ones may be why it can't declare.
+    /// Switches to the latest requested counters before the first declaration, as a restart would.
+    /// The current set may be the reason why declaring fails.
     fn begin_renamed(&mut self, broker: &mut Broker) {
         if let Some((next, _)) = self.next_named() {
             self.take(next, broker);
         }
     }
 
-    /// Starts with the names that the broker has, because no counter has begun with a later change.
-    /// It is then a coordinator that read that change while it ran. Fails with `why` if it can't.
+    /// Starts with the membership stored on the broker, because no counter has started with a later
+    /// change yet. The coordinator then behaves as if it had read that change while running. Fails
+    /// with `why` if this fallback is not possible.
     ///
-    /// The replicas that the change replaces must be heard. A broker that was restored from a copy
-    /// also lacks changes that were finished, and nobody reads the queues of their former replicas.
+    /// The replicas that the change replaces must be running. A broker restored from a copy may
+    /// also lack changes that were completed, and nobody consumes the queues of those former
+    /// replicas.
     async fn postpone(&mut self, broker: &mut Broker, why: BrokerError) -> Result<(), BrokerError> {
         let (
             AmqpRole::Coordinator {
@@ -257,7 +260,8 @@ impl QueueMonitor {
             );
         }
         self.take(stored, broker);
-        // Before the first batch, because reads must count on the counters that get it.
+        // Report the counters before the first batch, because reads must rely on the counters that
+        // receive it.
         set(
             &self.publishing.status,
             |status| &mut status.named,
@@ -266,13 +270,14 @@ impl QueueMonitor {
         self.report_declared(broker).await
     }
 
-    /// After a long absence: takes the names that were asked for, if the broker has moved on.
+    /// Retries a pending rename at once, because the stored layout may have changed during a long
+    /// loss of contact.
     async fn catch_up(&mut self, broker: &mut Broker) -> Result<(), BrokerError> {
         self.renaming.checked_at = None;
         self.rename(broker).await
     }
 
-    /// Takes the names that were asked for if it is time, and reports those in use.
+    /// Switches to the requested counters if the rename is due, and reports the counters in use.
     async fn rename(&mut self, broker: &mut Broker) -> Result<(), BrokerError> {
         if let Some((next, when)) = self.next_named()
             && (when == Rename::Now || self.renaming.is_overtaken(broker).await?)
@@ -294,8 +299,8 @@ impl QueueMonitor {
         Ok(())
     }
 
-    /// Declares for other names, and publishes to them from the next attempt on. The inner error
-    /// says why the broker refuses them.
+    /// Declares the queues for `next`, and publishes to them from the next attempt on. The inner
+    /// error explains why the change is refused.
     async fn declare_for(
         &self,
         next: &NamedCounters,
@@ -380,7 +385,8 @@ async fn work(
                 if seal.keep(broker).await? == Sealing::ByAnother {
                     monitor.refuse(sealing::OF_ANOTHER.to_owned());
                 }
-                // Only after the check, because a temporarily unavailable queue fails each check.
+                // Reset the backoff only after a successful check, because a temporarily
+                // unavailable queue fails every check.
                 dialer.worked();
             }
         }
@@ -422,12 +428,12 @@ async fn prepare(monitor: &mut QueueMonitor, broker: &mut Broker) -> Result<(), 
     monitor.report_declared(broker).await
 }
 
-/// When a check of the queues declares missing ones.
+/// When to redeclare missing queues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Declaring {
     /// At once, because a message was returned.
     Now,
-    /// If they were missing in the check before too, because RabbitMQ may still be deleting them.
+    /// Only after two consecutive misses, because RabbitMQ may still be deleting the queue.
     WhenMissing,
 }
 
@@ -447,10 +453,10 @@ impl Queues {
     }
 }
 
-/// Reads the lengths of the queues and declares the missing ones of named counters, because those
-/// may wait for it, as they wait for the bootstrap of a broker that was replaced. A missing
-/// exchange that counters wait for is declared too, with all bindings. From then on, batches are
-/// published to the named counters and to the others that have queues.
+/// Reads the queue depths and redeclares the missing queues of named counters, which may be waiting
+/// for a coordinator, for example to bootstrap a replaced broker. Also redeclares missing exchanges
+/// with all bindings. Afterwards, batches go to the named counters and to every other known counter
+/// that has a queue.
 async fn watch_queues(
     monitor: &QueueMonitor,
     broker: &mut Broker,
@@ -472,7 +478,7 @@ async fn watch_queues(
     watched.extend(known.iter().cloned());
     // Counters that have become silent still receive their batches.
     watched.extend(monitor.publishing.status.borrow().reached.iter().cloned());
-    // Nothing may have been published to former counters yet.
+    // Former counters may be targets without having been reached yet.
     watched.extend(monitor.publishing.targets.borrow().iter().cloned());
     let status = &monitor.publishing.status;
     let stays = |counter: &CounterName| !status.borrow().removed.contains_key(counter);
@@ -505,9 +511,8 @@ async fn watch_queues(
     Ok(())
 }
 
-/// Whether an exchange is missing that counters wait for: one for items, or the marker of the
-/// bootstrap. A copy of the broker's disk that was made during the bootstrap has all queues, but
-/// not that marker.
+/// Whether an item exchange or the `founded` marker is missing; counters wait for both. A copy of
+/// the broker's disk taken during the bootstrap can have all queues but no `founded` marker.
 async fn lacks_exchange(broker: &mut Broker) -> Result<bool, BrokerError> {
     let has_items = broker.has_items().await?;
     if !has_items {
@@ -523,9 +528,9 @@ async fn lacks_exchange(broker: &mut Broker) -> Result<bool, BrokerError> {
     Ok(!has_items || !is_founded)
 }
 
-/// Forgets the removal of those of these counters whose marker is gone. They are there again: they
-/// have a queue, because the broker was restored from a copy that was made before, or have
-/// announced themselves. A broker that lost everything does not bring a removed counter back.
+/// Reinstates each of `counters` whose `removed` marker is gone. Callers pass only counters that
+/// have reappeared, either by announcing themselves or because an older copy of the broker still
+/// has their queue. A broker that lost all its state therefore does not revive a removed counter.
 async fn recheck_removed(
     monitor: &QueueMonitor,
     broker: &mut Broker,
@@ -542,8 +547,7 @@ async fn recheck_removed(
     Ok(())
 }
 
-/// Takes those counters out of `missing` that have no queue because they were removed, and reports
-/// them.
+/// Moves the counters that have a `removed` marker from `missing` to [`LogStatus::removed`].
 async fn note_removed(
     status: &watch::Sender<LogStatus>,
     broker: &mut Broker,
@@ -588,16 +592,17 @@ async fn inspect_queues(
     Ok(queues)
 }
 
-/// The names that the settings ask for.
+/// The state of a requested switch to another set of counters.
 struct Renaming {
     asked: watch::Receiver<Option<(NamedCounters, Rename)>>,
-    /// When it last checked whether they are stored, on this connection.
+    /// When the broker was last checked for a newer membership change.
     checked_at: Option<Instant>,
     logged_refusal: Option<String>,
 }
 
 impl Renaming {
-    /// Whether the broker has a change that the names in use lack.
+    /// Whether the broker has a membership change that the current layout lacks. Rate-limited:
+    /// returns false between checks.
     async fn is_overtaken(&mut self, broker: &mut Broker) -> Result<bool, BrokerError> {
         if self
             .checked_at
@@ -617,7 +622,7 @@ impl Renaming {
     }
 }
 
-/// Whether a counter has announced itself `since` then.
+/// Whether counter `name` has announced itself at or after `since`.
 fn is_heard(nodes: &Nodes, name: &CounterName, since: Instant) -> bool {
     nodes.values().any(|sighting| {
         let node = &sighting.announcement;

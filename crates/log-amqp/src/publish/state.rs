@@ -1,4 +1,4 @@
-//! What the tasks of the appending end share, and what they report.
+//! The shared state of the publishing tasks, and the status that they report.
 //!
 //! Invariant: a counter is reported as reached only once every partition publishes to it.
 
@@ -22,18 +22,18 @@ use headcount_telemetry as telemetry;
 pub enum AmqpRole {
     /// Declares what its counters need before it publishes.
     Coordinator {
-        /// The counters that its settings name; it declares at least their queues.
+        /// The counters named in the settings, whose queues are always declared.
         counters: Vec<CounterName>,
-        /// The counters whose place others have taken, according to its settings. It publishes to
-        /// those that have a queue when it starts, until they are removed.
+        /// The counters that have been replaced, according to the settings. If such a counter has a
+        /// queue at startup, it receives batches until it is removed.
         former: Vec<CounterName>,
-        /// The nodes that announced themselves. Counters among them are declared again and watched
-        /// too.
+        /// The nodes that announced themselves. The queues of these counters are also watched and
+        /// redeclared.
         nodes: watch::Receiver<Arc<Nodes>>,
     },
-    /// Publishes its own barriers, after a coordinator has declared everything: to its queue, and
-    /// to those of the counters that announced themselves. A barrier proves nothing about a queue
-    /// that does not exist.
+    /// Publishes barriers to its own queue and to the queues of announced counters, once a
+    /// coordinator has declared everything. A barrier proves nothing about a queue that does not
+    /// exist.
     Counter {
         /// The counter's own name.
         name: CounterName,
@@ -42,20 +42,20 @@ pub enum AmqpRole {
     },
 }
 
-/// When a coordinator takes other names.
+/// When a coordinator switches to a new set of counters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rename {
-    /// As soon as it can.
+    /// As soon as possible.
     Now,
-    /// Only if it can't go on with the present ones: it has not declared for them yet, or another
-    /// coordinator has stored a later change, after which it could not repair a queue.
+    /// Only if the current set is unusable: either its queues are not declared yet, or another
+    /// coordinator has stored a later change, which keeps this coordinator from repairing queues.
     IfNeeded,
 }
 
 /// The state of the log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LogStatus {
-    /// Whether it is connected and everything is declared.
+    /// Whether the log is connected and everything is declared.
     pub connected: bool,
     /// Whether the broker accepts no messages: a memory or disk alarm.
     pub blocked: bool,
@@ -65,12 +65,13 @@ pub struct LogStatus {
     pub depths: Vec<(CounterName, u64)>,
     /// Counters without a queue.
     pub missing: Vec<CounterName>,
-    /// Counters that were removed from the cluster while this node knew them, and when it noticed.
+    /// The known counters that were removed from the cluster, and when this node noticed each
+    /// removal.
     pub removed: BTreeMap<CounterName, Instant>,
-    /// The counters to whose queues every batch is published from now on. All batches that were
-    /// appended without one of them are confirmed.
+    /// The counters to which every batch is published from now on. No batch that omitted any of
+    /// these counters is still in flight.
     pub reached: BTreeSet<CounterName>,
-    /// The names that a coordinator uses, once they are declared and reached.
+    /// The counters that a coordinator uses; set once their queues are declared and reached.
     pub named: Option<NamedCounters>,
     /// Which batch formats a coordinator may append.
     pub agreement: Agreement,
@@ -90,7 +91,7 @@ pub(super) struct Publishing {
     pub status: watch::Sender<LogStatus>,
     /// Whether everything was declared since the start.
     pub declared: watch::Sender<bool>,
-    /// When the monitor of the queues was last in touch with the broker.
+    /// When the queue monitor last had contact with the broker.
     pub attended_at: watch::Sender<Instant>,
     /// The counters to whose queues batches are published.
     pub targets: watch::Sender<BTreeSet<CounterName>>,
@@ -122,8 +123,8 @@ impl Publishing {
         set(&self.targets, |targets| targets, counters);
     }
 
-    /// Records which counters a partition's batches are published to, and reports those that all
-    /// partitions' batches are published to.
+    /// Records the counters that `partition` publishes to, and reports the intersection over all
+    /// partitions as reached.
     pub(crate) fn note_reached(&self, partition: Partition, counters: &BTreeSet<CounterName>) {
         let mut reached = self.reached.lock();
         reached.insert(partition, counters.clone());
@@ -135,14 +136,15 @@ impl Publishing {
         set(&self.status, |status| &mut status.reached, by_all);
     }
 
-    /// Whether a partition may have moved away from the counters of this node since `attended_at`.
+    /// Whether the last broker contact is so old that a partition may have moved to other counters
+    /// since.
     pub(super) fn was_away(&self, attended_at: Instant) -> bool {
         self.is_coordinator
             && self.options.layout.is_some()
             && attended_at.elapsed() > TIMERS.away_max
     }
 
-    /// Waits until a coordinator that was away has checked its settings.
+    /// After a long loss of contact, waits until the queue monitor has checked the layout again.
     pub(super) async fn attended(&self) {
         // Does not fail: the sender lives as long as the publishers.
         let mut attended_at = self.attended_at.subscribe();

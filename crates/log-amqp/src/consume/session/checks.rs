@@ -1,6 +1,6 @@
-//! The checks of a session: before it consumes, and while it consumes.
+//! The checks that a session runs before and while it consumes.
 //!
-//! Invariant: a check changes nothing.
+//! Invariant: checks are read-only.
 
 use std::sync::Arc;
 
@@ -17,13 +17,13 @@ use crate::identity::sealing::{self, Sealing};
 use crate::peers::announcement;
 use headcount_model::{CounterName, KeptGeneration};
 
-/// One of so many checks also looks for the `lost` marker. It is not done every time because
-/// RabbitMQ logs an error when the marker does not exist.
+/// The `lost` marker is looked up only once per this many checks, because RabbitMQ logs an error
+/// for each lookup of an absent marker.
 const LOST_MARKER_CHECKS: u32 = 4;
 
 impl ConsumerSession {
-    /// Checks what the node of `broker` knows of the cluster. That no node has a generation means
-    /// nothing until a coordinator has told which counters there are
+    /// Checks whether the connected broker node carries the cluster. Finding no generation on any
+    /// broker node is inconclusive until a coordinator has announced which counters exist
     /// (`docs/testing/schedules.md`, 35).
     ///
     /// # Errors
@@ -36,7 +36,7 @@ impl ConsumerSession {
             return Ok(here);
         }
         let wait = self.options.presence_interval * LISTEN_INTERVALS;
-        // The names of other counters may be enough.
+        // Try again even after a timeout: announcements from other counters may be enough.
         let _ = timeout(wait, wait_for(&mut self.nodes, has_coordinator)).await;
         self.try_to_find_cluster(broker).await?.ok_or_else(|| {
             BrokerError::undone(
@@ -46,12 +46,12 @@ impl ConsumerSession {
         })
     }
 
-    /// `None` if the names that this counter has heard do not decide it.
+    /// Returns `None` if the counter names known so far are not enough to decide.
     async fn try_to_find_cluster(
         &self,
         broker: &mut Broker,
     ) -> Result<Option<ProbeResult>, BrokerError> {
-        // Before the check, which uses the names that were heard until then.
+        // Evaluate this before the probe, which uses only the names known by then.
         let knows_all = self.options.urls.len() < 2 || has_coordinator(&self.nodes.borrow());
         let may_be_proven = knows_all || cluster_probe::has_witness(broker).await;
         let here = cluster_probe::check(broker, OnSilence::Ignore).await?;
@@ -63,8 +63,8 @@ impl ConsumerSession {
         Ok(is_decided.then_some(here))
     }
 
-    /// Reads all facts that decide what to do before consuming. `kept` is the store's generation,
-    /// `here` the result of [`Self::find_cluster`].
+    /// Gathers the inputs of the startup protocol. `kept` is the store's generation, and `here` is
+    /// the result of [`Self::find_cluster`].
     pub(super) async fn inspect(
         &self,
         broker: &mut Broker,
@@ -84,10 +84,10 @@ impl ConsumerSession {
         } else {
             QueueContent::default()
         };
-        // Before `started`, which is declared before this one is deleted: a node that lags must not
-        // show neither.
+        // Read `founding` before `started`. A counter declares `started` before it deletes
+        // `founding`, so in this order even a lagging broker node shows at least one of them.
         let founding = broker.has(&Marker::Founding(name.clone())).await?;
-        // The queue holds what this store placed there, so it has consumed from this broker.
+        // Finding the store's own generation also proves that the counter has used this broker.
         let started = generation.own || broker.has(&Marker::Started(name.clone())).await?;
         Ok(Facts {
             founded,
@@ -127,13 +127,13 @@ impl ConsumerSession {
         !self.told && announcement::is_unnamed(&self.nodes.borrow(), &self.name, Instant::now())
     }
 
-    /// Whether a marker reports a loss, or the counter's removal. No delivery is taken meanwhile,
-    /// so behind a large backlog the reply must come over another connection.
+    /// Whether the counter has a `lost` or `removed` marker. No deliveries are consumed during this
+    /// check, so if the reply is stuck behind a large backlog, the check uses a second connection.
     pub(super) async fn is_marked_lost_or_removed(
         &self,
         broker: &Broker,
     ) -> Result<bool, BrokerError> {
-        // A channel of its own, because the request may be left behind.
+        // Use a separate channel, because the request may be abandoned.
         let mut own = broker.again();
         tokio::select! {
             biased;

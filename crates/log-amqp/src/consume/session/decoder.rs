@@ -1,8 +1,8 @@
 //! Decodes the deliveries of one counter, the large ones on a thread of their own.
 //!
-//! Invariant: the memory of large batches comes from one thread, however many workers the runtime
-//! has. glibc keeps freed memory in the arena of the thread that allocated it, and a session moves
-//! between workers, so each of their arenas would grow to the size of a backlog's batches.
+//! Invariant: one thread allocates all large batches, however many workers the runtime has. glibc
+//! keeps freed memory in the allocating thread's arena, and a session moves between workers, so
+//! otherwise every worker's arena would grow to the size of the buffered batches.
 
 use std::panic::{catch_unwind, resume_unwind};
 use std::sync::OnceLock;
@@ -13,13 +13,13 @@ use tokio::sync::{mpsc, oneshot};
 use headcount_log::wire::{self, BatchDecodeError};
 use headcount_model::{Batch, Partition};
 
-/// Deliveries up to this size are decoded in place: 2 MiB for the default prefetch.
+/// Deliveries up to this size are decoded inline. With the default prefetch they total 2 MiB at
+/// most.
 const IN_PLACE_BYTES_MAX: usize = 32 * 1024;
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// See the module documentation. The thread starts with the first large delivery, and ends with
-/// this value.
+/// Decodes deliveries. The thread starts with the first large delivery, and exits on drop.
 #[derive(Default)]
 pub(super) struct Decoder {
     jobs: OnceLock<mpsc::Sender<Job>>,
@@ -37,7 +37,7 @@ impl Decoder {
         let (done, decoded) = oneshot::channel();
         let decode = move || wire::decode_of(partition, &bytes);
         let job: Job = Box::new(move || drop(done.send(catch_unwind(decode))));
-        // If the system has refused the thread, that costs only memory.
+        // If the thread could not be spawned, decode inline, which only costs memory.
         if let Err(refused) = self.jobs.get_or_init(start_thread).send(job).await {
             refused.0();
         }

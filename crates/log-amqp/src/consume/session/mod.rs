@@ -1,9 +1,9 @@
 //! A counter's sessions with the broker. Each session connects, runs the startup protocol, and
 //! consumes; then the next session begins.
 //!
-//! Invariant: a fact on the broker is changed only after the counter's store has committed it, and
-//! nothing is delivered before the startup protocol is complete. Deliveries return to the broker
-//! only by closing the channel.
+//! Invariant: state on the broker changes only after the counter's store has committed what that
+//! state recorded, and nothing is delivered before the startup protocol is complete. Deliveries are
+//! requeued only by closing the channel.
 //!
 //! A delivery that does not decode ends the session, and nothing behind it is delivered.
 
@@ -42,18 +42,18 @@ const LAST_ACKS_TIMEOUT: Duration = Duration::from_secs(2);
 const CANCELLED_PAUSE: Duration = Duration::from_secs(1);
 /// How often a counter checks that its queues still have a consumer.
 const CONSUMER_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a consumer must last before the next connection is made without a pause. Otherwise a
-/// consumer that the broker ends at once would be requested in a tight loop.
+/// How long a consumer must survive to reset the reconnect backoff. Otherwise a consumer that the
+/// broker cancels at once would be restarted in a tight loop.
 const LASTED_MIN: Duration = Duration::from_secs(1);
 
-/// The state of the consuming end.
+/// The status of a counter's consumer.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ConsumerStatus {
-    /// Whether it is connected to the broker.
+    /// Whether the consumer is connected to the broker.
     pub connected: bool,
-    /// Whether it consumes: the startup protocol is complete.
+    /// Whether the startup protocol is complete and consuming has begun.
     pub consuming: bool,
-    /// Whether the counter's `started` marker is on this broker; none until it has checked.
+    /// Whether the counter's `started` marker is on this broker; `None` until checked.
     pub started: Option<bool>,
 }
 
@@ -63,14 +63,14 @@ enum End {
     Broken(BrokerError),
     /// The connection was lost or is not usable.
     Lost,
-    /// The connection ended while its socket was not read, because the store took no deliveries.
-    /// The broker's heartbeats wait behind them.
+    /// The connection failed while backpressure from the store had paused reading the socket. The
+    /// broker's heartbeats were stuck behind the unread deliveries.
     Stalled,
     /// The broker cancelled a consumer.
     Cancelled,
     /// An operator must intervene.
     Failed(DeliveryError),
-    /// The counter has no space for the deliveries. They return to their queue.
+    /// The store is out of space, so the unacknowledged deliveries are requeued.
     GivenBack,
     /// The receiver of the deliveries was dropped.
     Dropped,
@@ -110,7 +110,7 @@ pub(super) struct ConsumerSession {
     cancelled: bool,
     vanished: bool,
     first: bool,
-    /// Whether this incarnation has reported a possible loss, or that it starts from the beginning.
+    /// Whether this incarnation has sent `PossibleLoss` or `HistoryComplete` to the store.
     told: bool,
     /// Consecutive failures of broker operations.
     failure_log: FailureLog,
@@ -143,7 +143,7 @@ pub(super) async fn run(
         let round = session.outbox.round;
         let end = tokio::select! {
             biased;
-            // First, because it also causes other ends.
+            // Poll this first, because a requeue request can also make the other branches finish.
             () = given_back(&mut flow, round) => End::GivenBack,
             end = session.run_once(&mut broker, &mut dialer, &mut consuming) => end,
             () = gone.closed() => End::Dropped,
@@ -159,13 +159,13 @@ pub(super) async fn run(
             drop(session);
             let ending = async {
                 gone.closed().await;
-                // Acknowledgements of returned deliveries still arrive; they end with the owner.
+                // Flush the counter's last acks. The task ends when the counter drops its sender.
                 let _ = tokio::time::timeout(LAST_ACKS_TIMEOUT, acknowledging).await;
                 link.close().await;
             };
             return discarding(&mut consuming, ending).await;
         }
-        // The next broker may be another one.
+        // The next connection may reach a different broker.
         session.status.send_modify(|status| status.started = None);
         discarding(&mut consuming, dialer.hang_up(link)).await;
     }
@@ -206,9 +206,9 @@ impl ConsumerSession {
                 return false;
             }
             End::Broken(error) => {
-                // Then the queue exists, and its consumer ended because the queue's process ended.
-                // If the queue is deleted after all, a check finds it missing, or finds the marker
-                // of the node that declared it again.
+                // An unavailable queue still exists, so the consumer was cancelled because the
+                // queue's process stopped, which is no loss. If the queue was deleted after all, a
+                // later check finds it missing or finds the `lost` marker.
                 self.cancelled &= !error.is_out_of_reach();
                 self.failure_log
                     .log_consuming(&error, counter, &self.options.prefix);
@@ -322,7 +322,7 @@ impl ConsumerSession {
                     self.told = true;
                 }
                 Decision::Lose { why, replaced } => {
-                    // What is missing here may be at a node that is silent for now.
+                    // The missing state may be on a broker node that is currently unreachable.
                     cluster_probe::refuse_isolated(broker).await?;
                     if replaced {
                         broker.mark(&Marker::Replaced).await?;
@@ -340,9 +340,11 @@ impl ConsumerSession {
             }
             bootstrap::mark_started(broker, &self.name, facts.founding).await?;
             self.note_started(true);
-            // Not before `started`: a placed generation without that marker means another broker.
+            // Commit a published generation only after declaring `started`. Without that marker,
+            // the generation would indicate a replaced broker.
             self.keep(kept.filter(|kept| kept.is_placed)).await?;
-            // Without a generation, a node of the broker that lost its messages looks like others.
+            // Without a generation, a broker node that lost its messages cannot be distinguished
+            // from a healthy one.
             if self.first || facts.generation.last.is_none() {
                 renewals.before_consuming().await;
             }
@@ -355,8 +357,8 @@ impl ConsumerSession {
         }
     }
 
-    /// Ends the session once it may not consume any more. It runs beside [`Self::forward`], because
-    /// the broker's replies may be behind deliveries.
+    /// Returns once the session must stop consuming. Must run concurrently with [`Self::forward`],
+    /// because the broker's replies may be queued behind deliveries.
     async fn keep_checking(&self, broker: &mut Broker) -> End {
         let first = Instant::now() + CONSUMER_INTERVAL;
         let mut checks = tokio::time::interval_at(first, CONSUMER_INTERVAL);
@@ -367,14 +369,15 @@ impl ConsumerSession {
             match self.may_keep_consuming(broker, checked).await {
                 Ok(true) => checked += 1,
                 Ok(false) => return End::Lost,
-                // The store is slow, not the broker. If that lasts, the heartbeats end the session.
+                // The store is slow, not the broker. If the stall persists, missed heartbeats end
+                // the session.
                 Err(error) if error.is_timeout() && broker.window.is_exhausted() => {}
                 Err(error) => return End::Broken(error),
             }
         }
     }
 
-    /// Passes deliveries on until the session ends.
+    /// Decodes deliveries and forwards them to the counter until the session ends.
     async fn forward(&self, stream: &mut DeliveryStream, names: &Names) -> End {
         loop {
             let (partition, delivery) = match stream.next().await {
@@ -410,7 +413,7 @@ impl ConsumerSession {
         }
     }
 
-    /// Has the store commit a generation.
+    /// Sends the generation, if any, to the store and waits for the commit.
     async fn keep(&self, kept: Option<KeptGeneration>) -> Result<(), Closed> {
         match kept {
             Some(kept) => self.outbox.tell(Delivered::Generation(kept)).await,
@@ -424,9 +427,9 @@ impl ConsumerSession {
         self.status.send_modify(|status| status.started = started);
     }
 
-    /// Starts to consume, and creates the queues before that only if `may_create`. Returns none if
-    /// the facts must be read again: a marker reports a loss that the store does not know, or the
-    /// counter was removed. `loss_is_known` says that the store knows the loss of the present
+    /// Starts consuming, first creating the queues if `may_create`. Returns `None` if the startup
+    /// protocol must run again, because a new `lost` marker appeared or the counter was removed.
+    /// `loss_is_known` means that the store has committed the loss behind the existing `lost`
     /// marker.
     async fn consume(
         &self,
@@ -436,7 +439,7 @@ impl ConsumerSession {
     ) -> Result<Option<DeliveryStream>, BrokerError> {
         let lost = Marker::Lost(self.name.clone());
         if loss_is_known {
-            // Before consuming: a marker that exists afterwards reports another loss.
+            // Delete the marker before consuming, so that any later marker means a new loss.
             broker.unmark(&lost).await?;
         }
         if !may_create {
@@ -447,7 +450,8 @@ impl ConsumerSession {
         let stream = DeliveryStream::open(broker, &self.name).await?;
         let is_marked = self.is_marked_lost_or_removed(broker).await;
         if is_marked != Ok(false) {
-            // Nobody takes the deliveries, and the connection may still be needed.
+            // Nothing will drain the stream, so remove the read limit to keep the connection
+            // usable.
             broker.window.lift();
         }
         Ok((!is_marked?).then_some(stream))
@@ -478,7 +482,7 @@ impl ConsumerSession {
     }
 }
 
-/// Waits for a coordinator, after declaring that the broker was `replaced` if it was.
+/// Declares the `replaced` marker if requested, then waits for a coordinator's bootstrap.
 async fn wait_for_bootstrap(broker: &mut Broker, replaced: bool) -> Result<(), BrokerError> {
     if replaced {
         cluster_probe::check(broker, OnSilence::Refuse).await?;
@@ -487,7 +491,7 @@ async fn wait_for_bootstrap(broker: &mut Broker, replaced: bool) -> Result<(), B
     cluster_probe::wait_for_bootstrap(broker).await
 }
 
-/// Refuses to consume if the settings are not those of the cluster.
+/// Refuses to consume if the configured layout conflicts with the cluster's.
 async fn check_layout(broker: &mut Broker) -> Result<(), End> {
     match layout::check(broker).await? {
         None => Ok(()),
@@ -495,8 +499,8 @@ async fn check_layout(broker: &mut Broker) -> Result<(), End> {
     }
 }
 
-/// The end of a session that may not consume. The markers of a node that is not part of the cluster
-/// may be old.
+/// Turns a refusal into a fatal end of the session. On an isolated broker node, whose markers may
+/// be stale, returns a retryable error instead.
 async fn refused(broker: &mut Broker, why: String) -> End {
     match cluster_probe::refuse_isolated(broker).await {
         Ok(()) => End::Failed(DeliveryError::Refused(why)),

@@ -1,9 +1,9 @@
-//! A store brings history that did not come through this log: from a backup, from `serve`, or from
-//! before the broker was replaced.
+//! Admits a store whose history did not come through this log, but from a backup, from `serve`, or
+//! from a broker that has been replaced.
 //!
-//! Invariant: before such a store consumes, every queue has a batch that makes its history
-//! required. From then on no answer without it is exact, even if this counter is gone again. Each
-//! step may be repeated after a crash.
+//! Invariant: before such a store consumes, every queue receives a batch that marks the history as
+//! required. From then on, an answer is exact only if it includes that history, even if this
+//! counter disappears. Each step is safe to repeat after a crash.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,16 +27,17 @@ use headcount_model::{
     Epoch, Mark, NOT_RESTORED, Partition, RESTORED_EPOCH, Restored, history_mark,
 };
 
-/// The longest wait to hear the other nodes. A broker with an alarm passes no announcements.
+/// Timeout for hearing from the other nodes. A broker with an alarm delivers no announcements.
 const LISTEN_MAX: Duration = Duration::from_secs(45);
-/// The interval at which a partition is looked for that no coordinator has declared yet.
+/// How often to poll for a partition that no coordinator has bootstrapped yet.
 const FOUNDED_INTERVAL: Duration = Duration::from_millis(500);
 
 const UNHEARD: &str = "this restored counter waits for its cluster, to check that the backup is of \
                        it: start the other nodes, or this one with --adopt to skip the check";
 
 impl ConsumerSession {
-    /// The status of the store. A restored one is adopted until it has settled on a broker.
+    /// The store's status for the startup protocol. A restored store counts as adopted until its
+    /// first generation is on the broker.
     pub(super) fn status_to_decide(&self) -> StoreStatus {
         let mut status = (self.store_status)();
         let is_placed = status.generation.is_some_and(|kept| kept.is_placed);
@@ -52,8 +53,8 @@ impl ConsumerSession {
         ))
     }
 
-    /// Makes the store's history known if the cluster may lack it. Returns whether the facts must
-    /// be read again.
+    /// Marks the store's history as required if the cluster may lack it. Returns whether the
+    /// startup facts must be read again.
     pub(super) async fn arrive(&mut self, broker: &mut Broker, facts: Facts) -> Result<bool, End> {
         let status = (self.store_status)();
         if !facts.founded || facts.removed || facts.is_of_another {
@@ -78,7 +79,8 @@ impl ConsumerSession {
                 Epoch(u128::from_be_bytes(generation_queue::draw()?.0))
             }
             None if status.adopted && !facts.started && facts.founding && !facts.replaced => {
-                // It waits for another store. This tells why; an empty one loses nothing.
+                // This empty store waits for another store's history. Reporting a possible loss
+                // makes the reason visible, and does an empty store no harm.
                 let why = NOT_RESTORED.to_owned();
                 self.outbox.tell(Delivered::PossibleLoss { why }).await?;
                 return Ok(true);
@@ -96,8 +98,9 @@ impl ConsumerSession {
         Ok(self.outbox.tell(Delivered::Batches(vec![held])).await?)
     }
 
-    /// Refuses the history of another service. Returns false if the broker takes no messages, and
-    /// the operator lets the counter empty its queue nevertheless; it is not complete then.
+    /// Checks that the restored history may join the cluster, refusing history from another
+    /// service. Returns false if the broker blocks announcements and `--adopt` lets the counter
+    /// drain its queue unchecked. The counter is then incomplete.
     async fn admit(
         &mut self,
         broker: &mut Broker,
@@ -110,7 +113,8 @@ impl ConsumerSession {
             (self.store_status)().adopted,
         );
         if is_founder {
-            // First, so that a refusal does not leave an empty cluster with exact answers.
+            // Do this first, so that a refusal does not leave an empty cluster that reports exact
+            // answers.
             require_everywhere(broker).await?;
         }
         let listened = peer_wait::listen(&self.options, &self.name, &mut self.nodes);
@@ -132,10 +136,12 @@ impl ConsumerSession {
         if let Some(why) = refusal(own, &relation, may_join) {
             return Err(refused(broker, format!("counter {}: {why}", self.name)).await);
         }
-        // Before the comparison, which takes so long that the claims in `nodes` expire.
+        // Evaluate this before `refuse_harm`, which takes so long that the claims in `nodes`
+        // expire.
         let lacks_history = match relation {
             Relation::Precedes => true,
-            // A backup without a service may be this cluster's own, for one lost partition.
+            // A backup without a service id may come from this cluster, to restore one lost
+            // partition.
             Relation::Beside(_) => own.backup_ms.is_some(),
             _ => !is_forced && !has_complete(&nodes),
         };
@@ -158,7 +164,8 @@ impl ConsumerSession {
         Ok(true)
     }
 
-    /// Refuses history that has forked, would change what counts, or would undo a reopening.
+    /// Refuses history that has forked, would change which items or readings count, or would undo a
+    /// tenant's reopening.
     async fn refuse_harm(&self, broker: &mut Broker) -> Result<(), End> {
         let Some(HistoryCheck(check)) = &self.options.history_check else {
             return Ok(());
@@ -183,7 +190,8 @@ impl ConsumerSession {
     }
 }
 
-/// Why a history is not merged. One that `may_join` does so with a service that ran beside it.
+/// Returns why the history must not be merged. `may_join` permits merging into another service that
+/// was already running when the backup was taken.
 fn refusal(own: &ServiceClaim, relation: &Relation, may_join: bool) -> Option<String> {
     let its = match own.backup_ms {
         Some(_) => format!("is restored from the service {}", own.service),
@@ -203,7 +211,7 @@ fn refusal(own: &ServiceClaim, relation: &Relation, may_join: bool) -> Option<St
     }
 }
 
-/// Tells every partition that it is not whole until a restored store has joined it.
+/// Notifies every partition that it lacks history until a restored store has joined it.
 async fn require_everywhere(broker: &mut Broker) -> Result<(), BrokerError> {
     let options = Arc::clone(&broker.options);
     let mut has_told_all = options.across_partitions.has_told_all.lock().await;
@@ -222,8 +230,9 @@ async fn require_everywhere(broker: &mut Broker) -> Result<(), BrokerError> {
     Ok(())
 }
 
-/// Publishes that a history is required to all queues of the partitions with these prefixes. Their
-/// exchanges also reach the counters that are down, whose names a counter does not know.
+/// Publishes the batch that marks the history `epoch` as required to all queues of the partitions
+/// with these prefixes. Uses the fanout exchanges, which also reach offline counters whose names
+/// this counter does not know.
 async fn require(
     broker: &mut Broker,
     epoch: Epoch,

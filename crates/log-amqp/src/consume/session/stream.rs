@@ -1,7 +1,7 @@
 //! The deliveries of all queues of a counter, as the broker sends them.
 //!
-//! Invariant: the socket is read only as fast as deliveries are taken, so a backlog stays at the
-//! broker. Replies on the same connection wait behind them.
+//! Invariant: the socket is read only as fast as deliveries are consumed, so a backlog stays on the
+//! broker. Replies on the same connection queue up behind the deliveries.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ pub(super) enum StreamItem {
     Cancelled,
 }
 
-/// See the module documentation. The end of a consumer follows all of its deliveries.
+/// Merges the consumers of a counter's queues. Each yields `Cancelled` after its last delivery.
 pub(super) struct DeliveryStream {
     items: SelectAll<BoxStream<'static, StreamItem>>,
     window: Arc<ReadWindow>,
@@ -53,7 +53,7 @@ impl DeliveryStream {
     pub(super) async fn next(&mut self) -> Option<StreamItem> {
         loop {
             tokio::select! {
-                // More is read only when nothing waits.
+                // Renew the read window only when no delivery is buffered.
                 biased;
                 item = self.items.next() => return item,
                 () = self.window.exhausted() => self.window.renew(),
@@ -61,8 +61,8 @@ impl DeliveryStream {
         }
     }
 
-    /// Drops the content of deliveries, so that replies and heartbeats get through. They stay
-    /// unacknowledged, and return to their queue with the connection.
+    /// Reads and drops deliveries, so that replies and heartbeats get through. The deliveries stay
+    /// unacknowledged, and are requeued when the connection closes.
     pub(super) async fn discard(&mut self) -> Infallible {
         while self.next().await.is_some() {}
         self.window.lift();

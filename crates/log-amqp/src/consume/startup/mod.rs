@@ -1,9 +1,9 @@
 //! The startup protocol: what a counter does at every connect, before it consumes.
 //!
-//! Invariant: a counter considers itself complete only if its queue must hold everything ever
-//! published. In every other case it reports a possible loss, and its store commits that before a
-//! fact on the broker changes. A queue is created only after that report, because a queue that a
-//! check has found may disappear a moment later.
+//! Invariant: a counter considers itself complete only if its queue is certain to have received
+//! everything ever published. Otherwise the counter reports a possible loss, which its store
+//! commits before any state on the broker changes. A queue is created only after such a report,
+//! because even a queue that a check has just found may have been deleted since.
 
 use crate::identity::generation::QueueContent;
 use crate::identity::sealing::OF_ANOTHER;
@@ -20,19 +20,19 @@ pub(super) struct Facts {
     pub lost: bool,
     pub replaced: bool,
     pub removed: bool,
-    /// Whether all of its queues exist.
+    /// Whether all of the counter's queues exist.
     pub queues: bool,
-    /// Whether the broker cancelled its consumer, and no commit records that yet.
+    /// Whether the broker cancelled the consumer, and the store has not committed that loss yet.
     pub cancelled: bool,
-    /// Whether a queue that a check had found was missing when it was to be consumed, and no commit
-    /// records that yet.
+    /// Whether a queue vanished between a check and the start of consuming, and the store has not
+    /// committed that loss yet.
     pub vanished: bool,
-    /// Whether it has not consumed yet in this incarnation.
+    /// Whether this incarnation has yet to start consuming.
     pub first: bool,
-    /// Whether a coordinator names it neither as a present nor as a former one, and no commit of
-    /// this incarnation records that it may have missed batches while it was away.
+    /// Whether some coordinator lists this counter as neither current nor former, and this
+    /// incarnation has not yet committed that the counter may have missed batches while offline.
     pub unnamed: bool,
-    /// The content of its generation queue.
+    /// The content of the counter's generation queue.
     pub generation: QueueContent,
     /// Whether the cluster is sealed with a secret that this node does not have.
     pub is_of_another: bool,
@@ -41,10 +41,10 @@ pub(super) struct Facts {
 /// What the announcements of the other counters show, after listening for long enough.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Peers {
-    /// A counter that holds a position but has no `started` marker: the broker is younger than its
-    /// items.
+    /// A counter that holds a position but has no `started` marker, so its items predate this
+    /// broker.
     pub older_than_broker: Option<String>,
-    /// A counter that has not checked yet whether it has started.
+    /// A counter that has not checked its `started` marker yet.
     pub unsure: Option<String>,
 }
 
@@ -85,28 +85,28 @@ impl Decision {
         }
     }
 
-    /// What the store must commit about its generation, after a loss and before it consumes.
+    /// Chooses the generation that the store commits after any loss report and before consuming.
     pub(crate) fn keeps(&self, facts: &Facts) -> Keeps {
         let found = facts.generation;
         match self {
             Self::Adopt => Keeps::New,
             Self::Consume | Self::Begin if !found.queue => Keeps::New,
-            // Otherwise the next connect would report the same loss again, if this store cannot
-            // place a generation before that.
+            // Take over the queue's generation. Otherwise the next connect would report the same
+            // loss again if no renewal succeeds in between.
             Self::Lose { .. } if !found.own => found.last.map_or(Keeps::New, Keeps::Present),
             _ => Keeps::Own,
         }
     }
 }
 
-/// The generation that a store keeps while it consumes.
+/// Which generation a store uses when it starts consuming.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Keeps {
-    /// The one that it has, if it has one.
+    /// Keep the store's current generation, if any.
     Own,
-    /// The one that the generation queue holds.
+    /// Take over this generation from the generation queue.
     Present(Generation),
-    /// A new one, which is about to be placed.
+    /// Create a new generation, which the next renewal publishes.
     New,
 }
 
@@ -145,8 +145,9 @@ pub(super) fn decide(
     if let Some(why) = facts.generation.mismatch(store_status.generation) {
         return Decision::Lose {
             why: format!("counter {name}: {why}"),
-            // Then the broker is not the one that the store knew. The marker informs counters that
-            // never consumed from that broker and cannot detect this themselves.
+            // If a published generation is gone, this is not the broker that the store last used.
+            // The marker warns counters that never consumed from the old broker and so cannot
+            // detect the replacement.
             replaced: store_status.generation.is_some_and(|kept| kept.is_placed),
         };
     }
@@ -156,7 +157,7 @@ pub(super) fn decide(
     decide_first_start(name, facts, store_status.adopted, peers)
 }
 
-/// Decides for a store with items that came through another broker, or through none.
+/// Decides for a store whose items did not come through this broker.
 fn decide_on_younger_broker(
     name: &CounterName,
     facts: Facts,
@@ -215,7 +216,8 @@ fn decide_first_start(
         ));
     }
     if is_restored {
-        // Another counter has the history, and until it connects, nothing else tells that.
+        // Another counter holds the restored history, and the broker shows no sign of that history
+        // until that counter connects.
         return Decision::Wait { replaced: false };
     }
     let Some(peers) = peers.filter(|peers| peers.unsure.is_none()) else {
@@ -230,7 +232,7 @@ fn decide_first_start(
     }
 }
 
-/// Why the queue may have lost something; none if nothing shows a loss.
+/// Returns why the counter's queue may have lost batches, or `None` if there is no sign of a loss.
 fn loss(name: &CounterName, facts: Facts) -> Option<String> {
     if !facts.queues {
         Some(format!("the queue of counter {name} does not exist"))
@@ -264,7 +266,7 @@ fn lose(why: String) -> Decision {
     }
 }
 
-/// What recent announcements, those for which `is_fresh` is true, mean for counter `name`.
+/// Summarizes the peers of counter `name`, using only the announcements that satisfy `is_fresh`.
 pub(super) fn judge_peers(
     name: &CounterName,
     nodes: &Nodes,

@@ -1,6 +1,6 @@
 //! Tests of the startup protocol, case by case.
 //!
-//! Invariant: each case is one of the design, or a schedule that broke an earlier draft.
+//! Invariant: each case comes from the design, or is a regression test for a failing schedule.
 
 use tokio::time::Instant;
 
@@ -123,8 +123,9 @@ fn nothing_begins_before_the_founding() {
     assert_eq!(alone(unfounded, WHOLE), Decision::Wait { replaced: true });
 }
 
-/// Of several partitions, each counter may have the history of some. If it began, it would answer
-/// exactly without the history until that connects.
+/// With several partitions, a counter may hold the history of only some. If an empty replica began
+/// as complete, it would report exact answers without the history until the restored replica
+/// connects.
 #[test]
 fn an_empty_store_waits_for_the_one_that_was_restored() {
     let empty = StoreStatus {
@@ -450,8 +451,7 @@ mod generation {
 
     #[test]
     fn what_does_not_go_together_may_have_lost() {
-        // For a store without a generation, one about to place its first, and one with a placed
-        // one.
+        // The columns are the store's generation: absent, not yet published, and published.
         let table = [
             (NO_QUEUE, [None, None, Some(true)]),
             (NO_MESSAGES, [Some(false), None, Some(true)]),
@@ -550,8 +550,9 @@ mod generation {
         }
     }
 
-    /// Otherwise a crash between the declaration of the queue and its first message would look like
-    /// a loss. And announcing it where a loss was not reported yet would hide that loss.
+    /// Without committing the generation first, a crash between declaring the queue and publishing
+    /// its first message would look like a loss. Committing it before a loss is reported would hide
+    /// that loss.
     #[test]
     fn the_first_generation_is_announced_where_nothing_lies() {
         for (found, keeps) in [(NO_QUEUE, Keeps::New), (FOUNDING, Keeps::Own)] {
@@ -562,7 +563,7 @@ mod generation {
         }
     }
 
-    /// The broker may accept no messages for long, and connections end meanwhile.
+    /// The broker may block publishing for a long time, during which the counter may reconnect.
     #[test]
     fn a_loss_is_not_reported_again_before_a_generation_is_placed() {
         let last = Some(Generation([9; _]));
@@ -586,7 +587,7 @@ mod generation {
         }
     }
 
-    /// Their number has no divisor in common with the number of combinations of the other facts.
+    /// The length is coprime to the number of combinations of the other facts.
     const FOUND: [QueueContent; 7] = [
         NO_QUEUE,
         NO_MESSAGES,
