@@ -157,20 +157,13 @@ pub(super) fn chunk(
             text(digits)
         }
     };
-    let split = |parts: i64, per_second: i64| {
-        let rest = parts.rem_euclid(per_second) * (SECOND_NANOS / per_second);
-        (
-            parts.div_euclid(per_second),
-            rest as i32 * i32::from(detail != Detail::Item),
-        )
-    };
     let integer = |signed: i64, unsigned: u64| match meaning {
         Meaning::Unsigned => digits(unsigned.to_string()),
         Meaning::Decimal(places) => digits(decimal(&signed.into(), places.into())),
         Meaning::Date => time((signed.saturating_mul(DAY_SECONDS), 0), false),
-        Meaning::Time { per_second, is_utc } => time(split(signed, per_second), is_utc),
+        Meaning::Time { per_second, is_utc } => time(split(signed, per_second, detail), is_utc),
         Meaning::Clock(per_second) => {
-            let (seconds, nanoseconds) = split(signed, per_second);
+            let (seconds, nanoseconds) = split(signed, per_second, detail);
             let clock = Time::midnight().checked_add(SignedDuration::new(seconds, nanoseconds));
             clock.map_or(Value::Unusable("is no time of day"), |clock| {
                 text(clock.to_string())
@@ -195,7 +188,8 @@ pub(super) fn chunk(
         ColumnReader::Int96ColumnReader(column) => values(column, level, |n| {
             // The first eight bytes of an INT96 are the nanoseconds since midnight.
             let of_day = i64::from(n.data()[1]) << 32 | i64::from(n.data()[0]);
-            time((n.to_seconds(), split(of_day, SECOND_NANOS).1), false)
+            let (_, nanoseconds) = split(of_day, SECOND_NANOS, detail);
+            time((n.to_seconds(), nanoseconds), false)
         }),
         ColumnReader::BoolColumnReader(column) => {
             values(column, level, |flag| text(flag.to_string()))
@@ -215,6 +209,15 @@ pub(super) fn chunk(
             values(column, level, |array| bytes(array.data()))
         }
     }
+}
+
+/// Splits `parts` of a second into seconds and nanoseconds. [`Detail::Item`] drops the nanoseconds.
+fn split(parts: i64, per_second: i64, detail: Detail) -> (i64, i32) {
+    let rest = parts.rem_euclid(per_second) * (SECOND_NANOS / per_second);
+    (
+        parts.div_euclid(per_second),
+        rest as i32 * i32::from(detail != Detail::Item),
+    )
 }
 
 fn values<T: DataType>(
