@@ -123,7 +123,9 @@ impl Client {
     ///
     /// let (mut pages, mut invoices) = (client.meter_by_tenant("", None, &request), Vec::new());
     /// while let Some(page) = pages.next_page().await? {
-    ///     invoices.extend(page.into_iter().map(|row| (row.tenant, row.total.unwrap_or_default())));
+    ///     for row in page {
+    ///         invoices.push((row.tenant, row.total.unwrap_or_default()));
+    ///     }
     /// }
     /// assert_eq!(invoices, [("acme".into(), "820".into()), ("zeta".into(), "5".into())]);
     /// # Ok(()) }
