@@ -3,7 +3,7 @@
 //!
 //! Invariant: this module is compiled for fuzzing only, and uses no real disk.
 
-use super::engine::disk_space;
+use super::engine::shared::disk_space;
 use super::files::{generation, journal, manifest, record};
 use super::legacy;
 use super::run::block::{self, BLOCK_BYTES};

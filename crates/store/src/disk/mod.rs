@@ -307,8 +307,10 @@ const FLUSH_BYTES: u64 = 32 * 1024;
 
 /// Upper limit for the number of files that a store has open: its runs, those of an open ingest,
 /// the outputs of compactions, the journal, the manifest and others.
-pub const FILES_MAX: usize =
-    engine::flush::RUNS_MAX + engine::ingest_keys::RUNS_MAX + 2 * meters::spill::RUNS_MAX + 32;
+pub const FILES_MAX: usize = engine::background::flush::RUNS_MAX
+    + engine::ingest_keys::RUNS_MAX
+    + 2 * meters::spill::RUNS_MAX
+    + 32;
 
 /// Minimum number of slots of a memtable.
 const MEMTABLE_SLOTS_MIN: usize = 16;
@@ -362,11 +364,11 @@ impl DiskOptions {
     }
 
     /// Size of the reserve in bytes: the size of a flush of a full memtable and of a new segment,
-    /// but at most [`engine::disk_space::RESERVE_BYTES_MAX`].
+    /// but at most [`engine::shared::disk_space::RESERVE_BYTES_MAX`].
     fn reserve_bytes(&self) -> u64 {
         let run_bytes = self.memtable_keys_max() as u64 * RUN_KEY_BYTES_MAX;
         let bytes = run_bytes.saturating_add(self.journal_ahead_bytes + FLUSH_BYTES);
-        bytes.min(engine::disk_space::RESERVE_BYTES_MAX)
+        bytes.min(engine::shared::disk_space::RESERVE_BYTES_MAX)
     }
 
     /// Size of the last reserve in bytes: half for the marks of some thousand erasures, and half

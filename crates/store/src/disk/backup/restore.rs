@@ -13,7 +13,7 @@ use super::{BackupError, BackupSummary};
 use crate::StoreError;
 use crate::data_dir::{DataDir, ExpectedOwner, LOCAL_COUNTER};
 use crate::disk::DiskOptions;
-use crate::disk::engine::migrate;
+use crate::disk::engine::migrations::numbered_tenants;
 use crate::disk::files::journal::Journal;
 use crate::disk::files::manifest::{self, Manifest};
 use headcount_model::{Origin, Partitioning};
@@ -78,7 +78,7 @@ impl RestoredDir {
             check(&files, index, options, &all, self.sink.received_bytes)
         };
         if manifest.is_former {
-            migrate::upgrade_backup(&files, &options, manifest)?;
+            numbered_tenants::upgrade_backup(&files, &options, manifest)?;
             let index = Index {
                 manifest: Manifest::read(&*files)?,
                 ..index

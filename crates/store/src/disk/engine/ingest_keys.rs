@@ -5,8 +5,7 @@
 
 use std::sync::Arc;
 
-use super::purge;
-use super::readings::IngestReadings;
+use super::ingest_readings::IngestReadings;
 use super::shared::Shared;
 use crate::disk::memtable::sorting::sort_keys;
 use crate::disk::run::filters::RunFilter;
@@ -179,7 +178,14 @@ impl IngestKeys {
     /// Removes the files of the open ingest, and wakes a purge that waits for the ingest to end.
     pub(crate) fn forget(self, shared: &Shared) {
         self.remove_files(shared);
-        purge::note_ingest_ended(shared);
+        note_ingest_ended(shared);
+    }
+}
+
+/// Wakes a purge that waits for an ingest. The ingest's files must be removed by now.
+fn note_ingest_ended(shared: &Shared) {
+    if std::mem::take(&mut shared.state().purge.awaits_ingest) {
+        shared.notify();
     }
 }
 

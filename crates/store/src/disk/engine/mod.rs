@@ -1,30 +1,20 @@
 //! The open store: its writer, its readers, its background threads, and recovery.
 //!
-//! Invariant: these share their state only through `shared`.
+//! Invariant: these share their state only through [`shared`], and imports go down this list:
+//!
+//! 1. [`writer`] stages and commits.
+//! 2. [`reader`] answers queries.
+//! 3. [`recovery`] opens a store from its files.
+//! 4. [`migrations`] converts older formats, and [`background`] flushes, compacts and purges.
+//! 5. [`ingest_keys`], [`ingest_readings`] and [`unflushed`] write runs for the modules above.
+//! 6. [`shared`] holds the state, its locks, and the reserves of disk space.
 
-pub(crate) mod commit;
-pub(crate) mod compaction;
-pub(crate) mod count_cache;
-pub(crate) mod disk_space;
-pub(crate) mod epoch_spill;
-pub(crate) mod first_ledger;
-pub(crate) mod first_lines;
-pub(crate) mod flush;
-pub(crate) mod ingest;
+pub(crate) mod background;
 pub(crate) mod ingest_keys;
-pub(crate) mod last_reserve;
-pub(crate) mod listing;
-pub(crate) mod meters;
-pub(crate) mod migrate;
-pub(crate) mod older_facts;
-pub(crate) mod purge;
-pub(crate) mod purge_journal;
-pub(crate) mod purge_space;
+pub(crate) mod ingest_readings;
+pub(crate) mod migrations;
 pub(crate) mod reader;
-mod readings;
 pub(crate) mod recovery;
 pub(crate) mod shared;
-pub(crate) mod staging;
 pub(crate) mod unflushed;
-pub(crate) mod usage;
 pub(crate) mod writer;

@@ -10,8 +10,9 @@ use std::sync::{Arc, Weak};
 use parking_lot::RwLock;
 use smallvec::SmallVec;
 
+use super::migrations::{first_ledger, first_lines, numbered_tenants};
+use super::shared::recovered::Recovered;
 use super::shared::{Flush, Version};
-use super::{first_ledger, first_lines, migrate};
 use crate::disk::DiskOptions;
 use crate::disk::files::file_kind::{kind, last_segment, remove_leftovers};
 use crate::disk::files::generation;
@@ -30,55 +31,6 @@ use crate::state::key_totals::KeyTotals;
 use crate::{CommittedState, Key, StoreError, StoreShape};
 use headcount_model::{GroupName, ItemHash};
 
-/// The state of an opened store: all that its manifest and its journal contain.
-pub(crate) struct Recovered {
-    pub(crate) manifest: Manifest,
-    pub(crate) committed: CommittedState,
-    pub(crate) version: Version,
-    pub(crate) filters: Filters,
-    /// The flush of all segments but the last, if there are several.
-    pub(crate) flush: Option<Flush>,
-}
-
-impl Recovered {
-    /// Sets the totals to those of the keys that no mark hides.
-    fn count_visible(&mut self) -> Result<(), StoreError> {
-        let erased = self.committed.erased();
-        let mut totals = kinds::visible(&self.version.runs, erased)?;
-        for memtable in self.version.memtables() {
-            totals += memtable.read().tenants.totals(|it| !erased.hides(it));
-        }
-        self.committed.totals = totals;
-        if let Some(Flush {
-            image, memtable, ..
-        }) = &mut self.flush
-        {
-            let erased = image.committed.erased();
-            let mut totals = kinds::visible(&self.version.runs, erased)?;
-            totals += memtable.read().tenants.totals(|it| !erased.hides(it));
-            image.committed.totals = totals;
-        }
-        Ok(())
-    }
-
-    /// The state of a store whose journal is empty.
-    pub(crate) fn without_journal(
-        manifest: Manifest,
-        committed: CommittedState,
-        runs: Vec<Arc<Run>>,
-        filters: Filters,
-    ) -> Self {
-        let memtable = Memtable::with_capacity(0, 0, manifest.partitioning);
-        Self {
-            manifest,
-            committed,
-            version: Version::of_runs(runs, memtable),
-            filters,
-            flush: None,
-        }
-    }
-}
-
 /// Opens the store in `files`, or makes a new one if there is none. Returns its state, and the
 /// journal, which continues after the last commit.
 pub(crate) fn recover(
@@ -95,7 +47,7 @@ pub(crate) fn recover(
     }
     let manifest = Manifest::read(&**files)?;
     if manifest.is_former {
-        migrate::upgrade(files, hold, options, &manifest)?;
+        numbered_tenants::upgrade(files, hold, options, &manifest)?;
     }
     let (mut recovered, reader) = read(files, shape, options, options.opening_filter_bytes_max)?;
     // A damaged generation file must be detected before anything is removed.

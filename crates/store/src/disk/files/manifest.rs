@@ -51,7 +51,8 @@ const WITH_LINES: Format = Format {
     version: 7,
     ..FORMAT
 };
-/// The format of stores and backups that wait for their [upgrade](crate::disk::engine::migrate).
+/// The format of stores and backups that wait for their
+/// [upgrade](crate::disk::engine::migrations::numbered_tenants).
 const FORMER: Format = Format {
     version: 1,
     ..FORMAT
@@ -87,10 +88,12 @@ pub(crate) struct Manifest {
     /// Whether the store may have voids, erasure marks or readings, all of which can delete or
     /// supersede data. Set before the first is written. Implies `is_dated`.
     pub(crate) has_deletions: bool,
-    /// The last commit whose ledger rows were derived [in bulk](crate::disk::engine::first_ledger),
-    /// or 0; `None` if the store has no ledger. It implies `is_dated`.
+    /// The last commit whose ledger rows were derived
+    /// [in bulk](crate::disk::engine::migrations::first_ledger), or 0; `None` if the store has no
+    /// ledger. It implies `is_dated`.
     pub(crate) derived: Option<u64>,
-    /// Like `derived`, for [lines](crate::disk::engine::first_lines); `None` if the store has none.
+    /// Like `derived`, for [lines](crate::disk::engine::migrations::first_lines); `None` if the
+    /// store has none.
     pub(crate) lines_derived: Option<u64>,
     /// Whether readings may be [extended](headcount_model::GroupName::is_extended). It is set
     /// before the first one is written, and needs `lines_derived`.

@@ -1,6 +1,6 @@
 //! Readers of the legacy format, whose runs have no tenant names.
 //!
-//! Invariant: nothing here writes; `engine::migrate` converts what it reads.
+//! Invariant: nothing here writes; `engine::migrations::numbered_tenants` converts what it reads.
 
 pub(crate) mod checkpoint;
 pub(crate) mod run;

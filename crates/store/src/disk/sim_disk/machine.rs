@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use super::{Fault, Random, SimFiles};
+use crate::disk::engine::background::{compaction_thread, flush};
 use crate::disk::engine::shared::{Background, Shared};
 use crate::disk::engine::writer::BACKGROUND;
-use crate::disk::engine::{compaction, flush};
 use crate::disk::{DiskOptions, DiskReader, DiskStore};
 use crate::fs::vfs::Files;
 use crate::{StoreError, StoreShape};
@@ -120,5 +120,5 @@ impl DiskReader {
 /// Does the flush and the compaction that are due.
 pub(in crate::disk) fn step(shared: &Shared) {
     flush::step(shared);
-    compaction::step(shared);
+    compaction_thread::step(shared);
 }

@@ -1,6 +1,6 @@
 //! The conversion of a store of an earlier release, interrupted at every operation.
 //!
-//! Invariant: see [`crate::disk::engine::migrate`].
+//! Invariant: see [`crate::disk::engine::migrations::numbered_tenants`].
 
 use std::fs;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! Tests of the removal of runs that were compacted into others.
 //!
-//! Invariant: see [`crate::disk::engine::compaction`].
+//! Invariant: see [`crate::disk::engine::background::compaction`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -9,7 +9,7 @@ use std::sync::atomic::AtomicBool;
 
 use proptest::prelude::*;
 
-use crate::disk::engine::usage::ScannedCommit;
+use crate::disk::engine::reader::usage::ScannedCommit;
 use crate::disk::run::head::Filtered;
 use crate::disk::scan::plan::Sizes;
 use crate::disk::sim_disk::SimFiles;

@@ -7,9 +7,9 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use super::*;
-use crate::disk::engine::disk_space::RESERVE_BYTES_MAX;
-use crate::disk::engine::flush::{self, RUNS_MAX};
+use crate::disk::engine::background::flush::{self, RUNS_MAX};
 use crate::disk::engine::shared::Background;
+use crate::disk::engine::shared::disk_space::RESERVE_BYTES_MAX;
 use crate::disk::files::record::HEAD_BYTES;
 use crate::disk::sample;
 use crate::disk::sim_disk;

@@ -5,7 +5,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::disk::engine::usage::ScannedCommit;
+use crate::disk::engine::reader::usage::ScannedCommit;
 use crate::disk::scan::plan::Sizes;
 use crate::disk::tests::salvage::salvaged_files;
 use crate::disk::{count_orphans, is_ledger_right};

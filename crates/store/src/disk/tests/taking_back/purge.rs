@@ -3,7 +3,7 @@
 //! Invariant: a purge that reports its end has left no hash that only an erased tenant had.
 
 use super::*;
-use crate::disk::engine::compaction;
+use crate::disk::engine::background::compaction;
 use crate::disk::sim_disk::{Fault, Random};
 use crate::fs::vfs::Files;
 use headcount_model::{BatchId, Epoch, ITEM_HASH_BYTES, PurgeProgress};

@@ -4,8 +4,8 @@
 
 use std::sync::Arc;
 
-use super::meters::timed;
-use crate::disk::DiskStore;
+use super::DiskStore;
+use crate::disk::engine::shared::meters::timed;
 use crate::disk::memtable::Memtable;
 use crate::disk::run::lookup::AskedTenant;
 use crate::state::tenants::Tenants;

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::shared::Version;
+use crate::disk::engine::shared::Version;
 use crate::disk::memtable::view::MemtableView;
 use crate::disk::run::counts::TenantsIter;
 use crate::state::tenants::take_off;

@@ -11,10 +11,10 @@
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Weak};
 
-use super::ingest_keys::IngestKeys;
-use super::recovery::Recovered;
-use super::shared::{Background, Shared};
 use crate::disk::DiskOptions;
+use crate::disk::engine::ingest_keys::IngestKeys;
+use crate::disk::engine::shared::recovered::Recovered;
+use crate::disk::engine::shared::{Background, Shared};
 use crate::disk::files::file_kind::last_segment;
 use crate::disk::files::journal::{self, Journal, SegmentReader};
 use crate::disk::files::manifest::{Manifest, RunEntry};

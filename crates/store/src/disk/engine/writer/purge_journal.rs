@@ -9,12 +9,12 @@ use std::sync::atomic::Ordering;
 
 use parking_lot::RwLock;
 
-use super::flush::RUNS_MAX;
-use super::last_reserve::PAGE_BYTES;
-use super::purge_space::{Cost, stale_runs};
-use super::unflushed::Unflushed;
+use super::DiskStore;
 use crate::StoreError;
-use crate::disk::DiskStore;
+use crate::disk::engine::background::flush::RUNS_MAX;
+use crate::disk::engine::background::purge_space::{Cost, stale_runs};
+use crate::disk::engine::shared::last_reserve::PAGE_BYTES;
+use crate::disk::engine::unflushed::Unflushed;
 use crate::disk::files::journal::{self, Journal};
 use crate::disk::files::manifest::RunEntry;
 

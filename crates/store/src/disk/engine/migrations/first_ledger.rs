@@ -12,8 +12,8 @@ use std::io;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use super::recovery::Recovered;
 use crate::StoreError;
+use crate::disk::engine::shared::recovered::Recovered;
 use crate::disk::files::manifest::RunEntry;
 use crate::disk::ledger::derive::Facts;
 use crate::disk::memtable::view::MemtableView;
@@ -33,7 +33,7 @@ const ACTION: &str = "derive the totals of events in";
 
 /// The disk space to convert `stores` one after another: a row for each id with a fact (a sighting
 /// or void), plus scratch space to sort the facts of the largest store.
-pub(super) fn needed_bytes(stores: &[KeyTotals]) -> u64 {
+pub(crate) fn needed_bytes(stores: &[KeyTotals]) -> u64 {
     let facts = |totals: &KeyTotals| totals.sightings + totals.voids;
     let rows = stores
         .iter()

@@ -3,13 +3,21 @@
 //! Invariant: a staged key is in no memtable and no run. It becomes visible after its record is
 //! synced.
 
+mod commit;
+mod ingest;
+mod older_facts;
+mod purge_journal;
+mod purge_request;
+mod readings;
+mod staging;
+
 use std::sync::{Arc, atomic::Ordering};
 use std::thread::{self, JoinHandle};
 
+use super::background::{compaction, compaction_thread, flush};
 use super::ingest_keys::IngestKeys;
 use super::recovery::recover;
 use super::shared::{Background, Shared, Stop};
-use super::{compaction, flush};
 use crate::data_dir::DataDir;
 use crate::disk::files::generation;
 use crate::disk::files::journal::Journal;
@@ -33,7 +41,7 @@ type BackgroundThread = (Task, fn(&Shared));
 /// The threads of a store.
 pub(crate) const BACKGROUND: [BackgroundThread; 2] = [
     (Task::StoreFlush, flush::work),
-    (Task::StoreCompaction, compaction::work),
+    (Task::StoreCompaction, compaction_thread::work),
 ];
 
 /// A [`Store`] on disk. See the [module documentation](crate::disk).
@@ -149,6 +157,37 @@ impl DiskStore {
             threads: Vec::new(),
             dir,
         })
+    }
+
+    /// Waits until every flush, compaction and purge that is due and has space is done, for tests
+    /// and measurements.
+    ///
+    /// # Errors
+    /// If one of them failed.
+    pub fn settle(&self) -> Result<(), StoreError> {
+        let mut state = self.shared.state();
+        while !self.shared.is_poisoned()
+            && (state.flush.is_some() && !state.flush_waits
+                || state.compacting
+                || state.purge.is_due()
+                || !state.compaction_waits && !compaction::is_done(&self.shared))
+        {
+            self.shared.wait(&mut state);
+        }
+        drop(state);
+        self.shared.check()
+    }
+
+    /// Whether a compaction is running, for measurements.
+    #[must_use]
+    pub fn is_merging(&self) -> bool {
+        self.shared.state().compacting
+    }
+
+    /// The number of keys that compactions have written since the opening, for measurements.
+    #[must_use]
+    pub fn rewritten_keys(&self) -> u64 {
+        self.shared.rewritten_keys.load(Ordering::Relaxed)
     }
 
     fn start_thread(&mut self, task: Task, work: fn(&Shared)) -> Result<(), StoreError> {

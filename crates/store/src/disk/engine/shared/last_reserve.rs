@@ -7,11 +7,9 @@
 //! notices the full disk. For the same reason the last reserve survives a clean shutdown.
 
 use std::io::ErrorKind;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 
-use parking_lot::Mutex;
-
-use super::shared::Shared;
+use super::Shared;
 use crate::StoreError;
 use crate::disk::files::file_kind::RESERVE_FAMILY;
 use crate::fs::vfs::TEMPORARY;
@@ -21,15 +19,6 @@ pub(crate) const PAGE_BYTES: u64 = 4096;
 
 fn name() -> String {
     format!("{RESERVE_FAMILY}last{TEMPORARY}")
-}
-
-/// See the module documentation.
-#[derive(Default)]
-pub(crate) struct LastReserve {
-    /// Its size in bytes, or the size that it had before it was lent.
-    pub(crate) bytes: AtomicU64,
-    /// The number of operations borrowing the space. No other lock is taken while this one is held.
-    borrowers: Mutex<usize>,
 }
 
 impl Shared {

@@ -13,10 +13,10 @@ use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use super::first_ledger::{PROGRESS_EVERY, no_space};
-use super::ingest_keys::copy;
-use super::recovery::Recovered;
 use crate::StoreError;
 use crate::disk::chunk::record::{Change, Record};
+use crate::disk::engine::ingest_keys::copy;
+use crate::disk::engine::shared::recovered::Recovered;
 use crate::disk::files::manifest::{Manifest, RunEntry};
 use crate::disk::meters::spill::{Spill, SpillConfig};
 use crate::disk::run::block::BLOCK_BYTES;
@@ -33,7 +33,7 @@ use crate::fs::vfs::Files;
 const ACTION: &str = "convert the readings in";
 
 /// Whether any run has readings to convert. Readings in the journal alone convert quickly.
-pub(super) fn is_due(files: &Arc<dyn Files>, manifest: &Manifest) -> bool {
+pub(crate) fn is_due(files: &Arc<dyn Files>, manifest: &Manifest) -> bool {
     let has_readings =
         |it: &RunEntry| Run::open(Arc::clone(files), it.number, it.keys)?.has_readings();
     manifest.may_lack_lines() && (manifest.runs.iter()).any(|it| has_readings(it).unwrap_or(false))
@@ -56,7 +56,7 @@ fn former_runs(store: &Recovered) -> Result<Option<Vec<Arc<Run>>>, StoreError> {
 
 /// Estimates the disk space for the conversion: the copied runs, plus records and lines, first in a
 /// spill and then in their run. Each of these four is at most 3/4 the size of the legacy records.
-pub(super) fn needed_bytes(store: &Recovered) -> Result<u64, StoreError> {
+pub(crate) fn needed_bytes(store: &Recovered) -> Result<u64, StoreError> {
     let of_run = |run: &Arc<Run>| {
         let records = run.rows.blocks_of(run.records_section());
         let dropped = (run.rows.blocks() - records.start()) * BLOCK_BYTES as u64;
@@ -73,7 +73,7 @@ pub(super) fn needed_bytes(store: &Recovered) -> Result<u64, StoreError> {
 }
 
 /// Fails if fewer than `needed` bytes of disk space are free.
-pub(super) fn check_space(files: &dyn Files, needed: u64) -> Result<(), StoreError> {
+pub(crate) fn check_space(files: &dyn Files, needed: u64) -> Result<(), StoreError> {
     match files.free_space()? {
         Some(free) if free < needed => Err(no_space(files, ACTION, needed, free)),
         _ => Ok(()),
@@ -82,7 +82,7 @@ pub(super) fn check_space(files: &dyn Files, needed: u64) -> Result<(), StoreErr
 
 /// Builds the lines of `store` if it lacks them. `commit` is its last commit, which must be
 /// durable.
-pub(super) fn derive(
+pub(crate) fn derive(
     files: &Arc<dyn Files>,
     hold: &Weak<DirLock>,
     options: &DiskOptions,

@@ -7,9 +7,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::ingest_keys::{IngestKeys, KeyBuffer};
-use super::purge;
-use super::writer::DiskStore;
+use super::DiskStore;
+use crate::disk::engine::ingest_keys::{IngestKeys, KeyBuffer};
+use crate::disk::engine::shared::Shared;
 use crate::disk::ledger::derive::Facts;
 use crate::disk::run::filters::RunFilter;
 use crate::disk::run::merge_iter::KEYS_AT_ONCE;
@@ -24,7 +24,7 @@ impl DiskStore {
     /// Starts an ingest, and ends any other.
     pub(crate) fn start_ingest(&mut self) {
         self.drop_ingest();
-        purge::wait_for_reopening(&self.shared);
+        wait_for_reopening(&self.shared);
         self.ingest = Some(IngestKeys::default());
     }
 
@@ -106,7 +106,7 @@ impl DiskStore {
     pub(super) fn commit_as_ingest(&mut self) -> Result<(), StoreError> {
         // A reopening already waits for an ingest that is open.
         if self.ingest.is_none() {
-            purge::wait_for_reopening(&self.shared);
+            wait_for_reopening(&self.shared);
         }
         let mut ingest = IngestKeys::default();
         let pushed = self.push_staged(&mut ingest);
@@ -300,5 +300,13 @@ impl DiskStore {
         drop(replaced);
         shared.checkpoint_bytes.store(bytes, Ordering::Relaxed);
         Ok(())
+    }
+}
+
+/// Waits until no name is being reopened. No ingest may be open.
+fn wait_for_reopening(shared: &Shared) {
+    let mut state = shared.state();
+    while !state.purge.reopening.is_empty() && !shared.is_poisoned() {
+        shared.wait(&mut state);
     }
 }

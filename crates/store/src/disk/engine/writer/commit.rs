@@ -9,10 +9,10 @@ use std::time::Instant;
 
 use parking_lot::RwLock;
 
-use super::last_reserve::PAGE_BYTES;
-use super::shared::{Flush, Stop};
+use super::DiskStore;
 use crate::StoreError;
-use crate::disk::DiskStore;
+use crate::disk::engine::shared::last_reserve::PAGE_BYTES;
+use crate::disk::engine::shared::{Flush, Stop};
 use crate::disk::files::journal::Journal;
 use crate::disk::files::manifest::Manifest;
 use crate::disk::memtable::Memtable;

@@ -8,81 +8,42 @@
 //! locks of the filters are taken last, or alone, and so are the locks of the count cache, of the
 //! generation and of the growth sample.
 
+mod count_cache;
+pub(crate) mod disk_space;
+mod epoch_spill;
+pub(crate) mod last_reserve;
+pub(crate) mod meters;
+pub(crate) mod purge_state;
+pub(crate) mod recovered;
+mod version;
+
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use parking_lot::{Condvar, Mutex, MutexGuard, RwLock};
 
-use super::count_cache::CountCache;
-use super::disk_space::DiskSpace;
-use super::last_reserve::LastReserve;
-use super::meters::Meters;
-use super::purge::Purge;
-use super::recovery::Recovered;
+use self::count_cache::CountCache;
+use self::meters::Meters;
+use self::purge_state::Purge;
+use self::recovered::Recovered;
 use crate::disk::DiskOptions;
 use crate::disk::files::generation;
 use crate::disk::files::manifest::Manifest;
-use crate::disk::memtable::view::MemtableView;
-use crate::disk::memtable::{Memtable, SharedMemtable};
+use crate::disk::memtable::Memtable;
 use crate::disk::run::filters::{self, Filters};
-use crate::disk::run::merge_iter::Source;
 use crate::disk::run::{self, Run};
 use crate::disk::scan::cache::UsageCache;
 use crate::fs::dir_lock::DirLock;
 use crate::fs::vfs::Files;
-use crate::state::checkpoint::{self, Image};
+use crate::state::checkpoint;
 use crate::state::epoch_file;
 use crate::state::growth_sample::GrowthSample;
 use crate::{CommittedState, StoreError};
 use headcount_model::{KeptGeneration, Partitioning};
 use headcount_runtime::supervisor::{self, Task};
 
-/// A version: the memtables and runs of the last commit.
-#[derive(Clone)]
-pub(crate) struct Version {
-    pub(crate) memtable: Arc<SharedMemtable>,
-    /// A full memtable that is being flushed.
-    pub(crate) frozen: Option<Arc<SharedMemtable>>,
-    pub(crate) runs: Vec<Arc<Run>>,
-    /// The generation of [`CountCache`].
-    pub(crate) generation: u64,
-}
-
-impl Version {
-    /// The version of a store whose journal is empty.
-    pub(crate) fn of_runs(runs: Vec<Arc<Run>>, memtable: Memtable) -> Self {
-        Self {
-            memtable: Arc::new(RwLock::new(memtable)),
-            frozen: None,
-            runs,
-            generation: 0,
-        }
-    }
-
-    /// The memtable, and the frozen one if there is one.
-    pub(crate) fn memtables(&self) -> impl Iterator<Item = &Arc<SharedMemtable>> {
-        std::iter::once(&self.memtable).chain(&self.frozen)
-    }
-
-    /// Merge sources for this version's runs and for the given `views` of its memtables.
-    pub(crate) fn sources(&self, views: &[MemtableView]) -> Vec<Source> {
-        let in_memory = views.iter().map(|it| Source::memory(it.sorted()));
-        in_memory
-            .chain(self.runs.iter().cloned().map(Source::run))
-            .collect()
-    }
-}
-
-/// A flush that is due or running.
-pub(crate) struct Flush {
-    pub(crate) memtable: Arc<SharedMemtable>,
-    pub(crate) image: Image,
-    /// The first segment to remove after the flush.
-    pub(crate) first_segment: u64,
-    /// The first segment to keep.
-    pub(crate) next_segment: u64,
-}
+pub(crate) use self::version::{Flush, Version};
 
 /// What runs flushes and compactions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -118,6 +79,29 @@ pub(crate) struct State {
     pub(crate) purge: Purge,
     /// Why the store is poisoned, until the writer has received the error.
     error: Option<StoreError>,
+}
+
+/// Whether the store is full, and its reserve. See [`disk_space`].
+#[derive(Default)]
+pub(crate) struct DiskSpace {
+    is_full: AtomicBool,
+    /// The first error for lack of space. `None` while the store is not full.
+    cause: Mutex<Option<StoreError>>,
+    /// Size of the reserve in bytes; 0 if there is none.
+    pub(crate) reserve_bytes: AtomicU64,
+    /// Whether the system does not allow files of the size of the reserve.
+    has_no_reserve: AtomicBool,
+    /// Held during a flush, so that a purge can replace a flush that waits for space.
+    pub(crate) flush_turn: Mutex<()>,
+}
+
+/// The state of the [last reserve](last_reserve).
+#[derive(Default)]
+pub(crate) struct LastReserve {
+    /// Its size in bytes, or the size that it had before it was lent.
+    pub(crate) bytes: AtomicU64,
+    /// The number of operations borrowing the space. No other lock is taken while this one is held.
+    borrowers: Mutex<usize>,
 }
 
 /// See the module documentation.

@@ -3,6 +3,10 @@
 //! Invariant: a reader sees only whole commits: keys become visible under the same lock as the
 //! counts.
 
+mod listing;
+mod meter_query;
+pub(crate) mod usage;
+
 use std::borrow::Borrow;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -10,10 +14,10 @@ use std::time::Instant;
 
 use parking_lot::RwLockReadGuard;
 
-use super::listing::ListedCommit;
+use self::listing::ListedCommit;
+use self::usage::ScannedCommit;
 use super::recovery::recover_for_reading;
 use super::shared::{Background, Shared, Version};
-use super::usage::ScannedCommit;
 use crate::data_dir::ReadOnlyDir;
 use crate::disk::DiskOptions;
 use crate::disk::ledger::totals::NewIds;

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use super::shared::Shared;
+use super::Shared;
 use crate::state::checkpoint::Image;
 use crate::state::epoch_file::{self, COLD_EPOCH_BYTES, EpochFile};
 use crate::state::stored_position::EpochSpill;

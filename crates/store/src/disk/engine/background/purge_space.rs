@@ -7,9 +7,9 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::shared::Shared;
 use crate::StoreError;
 use crate::disk::FLUSH_BYTES;
+use crate::disk::engine::shared::Shared;
 use crate::disk::run::Run;
 use crate::disk::run::block::BLOCK_BYTES;
 use headcount_model::{ErasedTenants, ITEM_HASH_BYTES};

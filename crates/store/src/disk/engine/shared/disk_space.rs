@@ -19,15 +19,13 @@
 //! reserve](super::last_reserve).
 //!
 //! A compaction takes much space for a while and does not free space for others, so it waits (see
-//! [`crate::disk::engine::compaction`]).
+//! [`crate::disk::engine::background::compaction`]).
 
 use std::io::ErrorKind;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 
-use parking_lot::Mutex;
-
-use super::shared::Shared;
+use super::Shared;
 use crate::StoreError;
 use crate::disk::files::file_kind::RESERVE_FAMILY;
 use crate::disk::sorter::Scratch;
@@ -49,20 +47,6 @@ pub(crate) fn reserve_name() -> String {
 /// Returns the name of a file that is made to test for space and is removed at once.
 fn trial_name() -> String {
     format!("{RESERVE_FAMILY}trial{TEMPORARY}")
-}
-
-/// Whether the store is full, and its reserve.
-#[derive(Default)]
-pub(crate) struct DiskSpace {
-    is_full: AtomicBool,
-    /// The first error for lack of space. `None` while the store is not full.
-    cause: Mutex<Option<StoreError>>,
-    /// Size of the reserve in bytes; 0 if there is none.
-    pub(crate) reserve_bytes: AtomicU64,
-    /// Whether the system does not allow files of the size of the reserve.
-    has_no_reserve: AtomicBool,
-    /// Held during a flush, so that a purge can replace a flush that waits for space.
-    pub(crate) flush_turn: Mutex<()>,
 }
 
 impl Shared {

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use super::shared::{Background, Shared, Version};
+use crate::disk::engine::shared::{Background, Shared, Version};
 use crate::disk::memtable::view::MemtableView;
 use crate::disk::scan::plan::{Plan, ScanSource, Sizes};
 use crate::disk::scan::worker::THREADS_MAX;

@@ -4,7 +4,7 @@
 //! Invariant: it runs after the last freeze before the commit, so "older" means all but the active
 //! memtable. The journal keeps its result, so that a replay looks nothing up.
 
-use crate::disk::DiskStore;
+use super::DiskStore;
 use crate::disk::ledger::lookup::{LedgerLookup, find};
 use crate::state::earliest::{Earliest, facts};
 use crate::{Key, StoreError, TenantNumber};

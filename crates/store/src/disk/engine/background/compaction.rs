@@ -18,23 +18,19 @@
 //! To remove a file of gigabytes takes seconds. Therefore only the thread of compactions removes
 //! the files of its inputs, and neither a commit nor a reader that was their last user.
 
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
 
-use super::meters::timed;
-use super::shared::{Shared, State, Stop, Version};
-use super::{flush, purge};
+use super::flush;
 use crate::StoreError;
-use crate::disk::DiskStore;
+use crate::disk::engine::shared::{Shared, Version};
 use crate::disk::files::manifest::RunEntry;
 use crate::disk::meters::write::{Inputs, ROWS_BETWEEN_CHECKS};
 use crate::disk::run::merge_iter::{KEYS_AT_ONCE, MergeIter, Source};
 use crate::disk::run::row_merge::RowMerge;
 use crate::disk::run::section::{is_of_readings, tenant_of};
 use crate::disk::run::writer::RunWriter;
-use crate::disk::run::{self, Run, filters, kinds};
+use crate::disk::run::{self, Run, kinds};
 use headcount_model::{ErasedTenants, GroupName};
 
 /// Number of runs of one tier that are compacted into one.
@@ -47,39 +43,6 @@ const TIER_KEYS: u64 = 1 << 14;
 pub(crate) const MERGED_MAX: usize = 8;
 /// Number of keys between two checks for smaller compactions and cancellation.
 const KEYS_BETWEEN_LOOKS: usize = 1 << 14;
-
-impl DiskStore {
-    /// Waits until every flush, compaction and purge that is due and has space is done, for tests
-    /// and measurements.
-    ///
-    /// # Errors
-    /// If one of them failed.
-    pub fn settle(&self) -> Result<(), StoreError> {
-        let mut state = self.shared.state();
-        while !self.shared.is_poisoned()
-            && (state.flush.is_some() && !state.flush_waits
-                || state.compacting
-                || state.purge.is_due()
-                || !state.compaction_waits && !is_done(&self.shared))
-        {
-            self.shared.wait(&mut state);
-        }
-        drop(state);
-        self.shared.check()
-    }
-
-    /// Whether a compaction is running, for measurements.
-    #[must_use]
-    pub fn is_merging(&self) -> bool {
-        self.shared.state().compacting
-    }
-
-    /// The number of keys that compactions have written since the opening, for measurements.
-    #[must_use]
-    pub fn rewritten_keys(&self) -> u64 {
-        self.shared.rewritten_keys.load(Ordering::Relaxed)
-    }
-}
 
 /// The tier of a run: 0 up to `base` keys, then one more for every factor of [`FANOUT`].
 fn tier(keys: u64, base: u64) -> u32 {
@@ -102,57 +65,6 @@ fn pick(mut runs: Vec<RunEntry>, busy: &[u64], base: u64, tiers: u32) -> Option<
     None
 }
 
-/// Retry interval of a compaction that found no space although the file system reported enough, as
-/// a multiple of [`DiskOptions::space_check_interval`](crate::disk::DiskOptions).
-const PAUSES: u32 = 16;
-
-/// The next job of the compaction thread.
-enum Job {
-    /// A compaction: the tier, and the numbers of its input runs.
-    Merge((u32, Vec<u64>)),
-    Purge,
-}
-
-/// Runs the compaction thread until the store stops.
-pub(crate) fn work(shared: &Shared) {
-    load_filters(shared);
-    let mut earliest = None;
-    while let Some(job) = wait_for_job(shared, earliest) {
-        earliest = run(shared, job);
-    }
-}
-
-/// Starts the compaction that is due, if it has space, and ends it.
-#[cfg(any(test, feature = "test-util"))]
-pub(crate) fn step(shared: &Shared) {
-    load_filters(shared);
-    let job = {
-        let mut state = shared.state();
-        if state.stop == Stop::No && !shared.is_poisoned() {
-            next_with_space(shared, &mut state, None)
-        } else {
-            None
-        }
-    };
-    if let Some(job) = job {
-        run(shared, job);
-        shared.state().compacting = false;
-    }
-    remove_unused(shared);
-}
-
-/// Reads the filters that the opening left out. Until then, each new key costs a block of their
-/// runs.
-fn load_filters(shared: &Shared) {
-    let runs = filters::unloaded(&shared.version().runs);
-    if !runs.is_empty()
-        && !shared.is_poisoned()
-        && let Err(error) = shared.filters.load(&runs, || shared.is_stopping())
-    {
-        shared.fail(error);
-    }
-}
-
 /// Removes the files of the obsolete runs that nobody reads any more. Returns whether others are
 /// left.
 pub(super) fn remove_unused(shared: &Shared) -> bool {
@@ -169,75 +81,8 @@ pub(super) fn remove_unused(shared: &Shared) -> bool {
     is_left
 }
 
-/// Runs a compaction. If it found no space, returns the time of the next attempt.
-fn run(shared: &Shared, job: Job) -> Option<Instant> {
-    let Job::Merge(job) = job else {
-        purge::step(shared);
-        return None;
-    };
-    let merged = timed(&shared.meters.compactions, || {
-        merge(shared, job, &mut Vec::new())
-    });
-    match merged {
-        Err(error) if error.is_full() => {
-            tracing::warn!(%error, "compaction found no room; retrying later");
-            return Some(Instant::now() + shared.options.space_check_interval * PAUSES);
-        }
-        Err(error) => shared.fail(error),
-        Ok(()) => {}
-    }
-    None
-}
-
-/// Waits for a compaction that has space, but at least until `earliest`. Returns `None` if the
-/// thread must end.
-fn wait_for_job(shared: &Shared, earliest: Option<Instant>) -> Option<Job> {
-    loop {
-        let is_left = remove_unused(shared);
-        let mut state = shared.state();
-        if state.stop != Stop::No || shared.is_poisoned() {
-            return None;
-        }
-        let job = next_with_space(shared, &mut state, earliest);
-        if job.is_some() {
-            return job;
-        }
-        shared.notify();
-        if state.compaction_waits || is_left {
-            let look_at = Instant::now() + shared.options.space_check_interval;
-            shared.wait_until(&mut state, look_at);
-        } else {
-            shared.wait(&mut state)
-        }
-    }
-}
-
-/// Returns the compaction that is due if it has space, and records whether one starts or waits.
-fn next_with_space(shared: &Shared, state: &mut State, earliest: Option<Instant>) -> Option<Job> {
-    let job = next_job(shared, &[], u32::MAX);
-    let is_due = job.is_some();
-    if let Some(job) = job
-        && earliest.is_none_or(|earliest| earliest <= Instant::now())
-        && has_space(shared, &job.1)
-    {
-        (state.compacting, state.compaction_waits) = (true, false);
-        return Some(Job::Merge(job));
-    }
-    if state.purge.is_due() {
-        state.compacting = true;
-        return Some(Job::Purge);
-    }
-    (state.compacting, state.compaction_waits) = (false, is_due);
-    if is_due && state.flush.is_some() && shared.version().runs.len() >= flush::RUNS_MAX {
-        // The flush waits for a compaction, which waits for space.
-        shared.note_full(&no_space(shared));
-        state.flush_waits = true;
-    }
-    None
-}
-
 /// Whether there is space for a second copy of the runs and for the reserve.
-fn has_space(shared: &Shared, numbers: &[u64]) -> bool {
+pub(super) fn has_space(shared: &Shared, numbers: &[u64]) -> bool {
     let version = shared.version();
     let inputs = version
         .runs
@@ -255,17 +100,12 @@ fn is_hopeless(shared: &Shared) -> bool {
     shared.is_full() && shared.version().runs.len() < flush::RUNS_MAX
 }
 
-fn no_space(shared: &Shared) -> StoreError {
-    let full = io::ErrorKind::StorageFull.into();
-    StoreError::writing("compact runs in", shared.files.dir_path())(full)
-}
-
 /// Whether no compaction is due.
 pub(crate) fn is_done(shared: &Shared) -> bool {
     next_job(shared, &[], u32::MAX).is_none()
 }
 
-fn next_job(shared: &Shared, busy: &[u64], tiers: u32) -> Option<(u32, Vec<u64>)> {
+pub(super) fn next_job(shared: &Shared, busy: &[u64], tiers: u32) -> Option<(u32, Vec<u64>)> {
     let runs = shared
         .version()
         .runs
@@ -284,7 +124,11 @@ fn tier_keys(shared: &Shared) -> u64 {
 
 /// Compacts the runs of `job`. `busy` are the inputs of the compactions that wait for this one.
 /// Cancels if the store must stop or is full.
-fn merge(shared: &Shared, job: (u32, Vec<u64>), busy: &mut Vec<u64>) -> Result<(), StoreError> {
+pub(super) fn merge(
+    shared: &Shared,
+    job: (u32, Vec<u64>),
+    busy: &mut Vec<u64>,
+) -> Result<(), StoreError> {
     let (tier, numbers) = job;
     let inputs: Vec<Arc<Run>> = shared
         .version()
@@ -466,7 +310,7 @@ impl<'m> Merge<'m> {
             next.runs.extend(output.map(Arc::new));
         };
         match self.reopened.filter(|it| !it.is_empty()) {
-            Some(reopened) => purge::show_reopened(shared, reopened, self.marks, replace),
+            Some(reopened) => show_reopened(shared, reopened, self.marks, replace),
             None => shared.change_version(replace),
         }
         drop(manifest);
@@ -475,6 +319,28 @@ impl<'m> Merge<'m> {
         shared.wake();
         Ok(())
     }
+}
+
+/// Publishes the reopened names to readers and the writer. `replace` installs the runs without
+/// their erasure marks; `marks` is the number of mark keys dropped.
+fn show_reopened(
+    shared: &Shared,
+    reopened: &ErasedTenants,
+    marks: u64,
+    replace: impl FnOnce(&mut Version),
+) {
+    // Clear the request atomically with this, or it would drop the mark of a later erasure too.
+    let reopening = &mut shared.state().purge.reopening;
+    reopened.iter().for_each(|tenant| reopening.remove(tenant));
+    let mut committed = shared.committed.write();
+    shared.change_version(|next| {
+        replace(next);
+        next.generation += 1;
+    });
+    let generation = shared.version().generation;
+    shared.count_cache.lock().forget(generation);
+    shared.growth.lock().forget(reopened);
+    committed.reopen(reopened, marks);
 }
 
 #[cfg(test)]

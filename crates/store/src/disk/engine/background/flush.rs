@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use super::meters::timed;
-use super::shared::{Flush, Shared, State, Stop};
+use crate::disk::engine::shared::meters::timed;
+use crate::disk::engine::shared::{Flush, Shared, State, Stop};
 use crate::disk::files::journal;
 use crate::disk::files::manifest::RunEntry;
 use crate::disk::meters::write::Inputs;

@@ -1,0 +1,97 @@
+//! The readings of another store, before an ingest adds them to this one.
+//!
+//! Invariant: a reading's effect is computed against all memtables and runs of the store.
+
+use super::shared::Shared;
+use crate::StoreError;
+use crate::disk::chunk::record::Change;
+use crate::disk::meters::facts::Facts;
+use crate::disk::meters::lookup::RecordLookup;
+use crate::disk::meters::records::IdRecord;
+use crate::disk::meters::spill::{Spill, SpillConfig};
+use headcount_model::{ErasedTenants, GroupName, ItemHash};
+
+/// The most ingested readings that are buffered before they are looked up.
+const ARRIVED_MAX: usize = 4_096;
+
+/// The readings of an open ingest.
+#[derive(Default)]
+pub(crate) struct IngestReadings {
+    arrived: Vec<(GroupName, ItemHash)>,
+    /// The readings that changed a record on arrival. Redundant readings are not spilled.
+    kept: Spill,
+    /// Whether any reading [is extended](GroupName::is_extended).
+    pub(super) has_extended: bool,
+}
+
+impl IngestReadings {
+    pub(super) fn push(
+        &mut self,
+        shared: &Shared,
+        group: &GroupName,
+        hashes: &[ItemHash],
+    ) -> Result<(), StoreError> {
+        self.has_extended = self.has_extended || group.is_extended();
+        for hash in hashes {
+            self.arrived.push((group.clone(), *hash));
+            if self.arrived.len() >= ARRIVED_MAX {
+                self.look_up(shared)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn look_up(&mut self, shared: &Shared) -> Result<(), StoreError> {
+        let (arrived, version) = (std::mem::take(&mut self.arrived), shared.version());
+        let facts = Facts::new(arrived.iter().map(|(group, hash)| (group, *hash)));
+        let mut lookup = RecordLookup::new(&version.runs);
+        for facts in facts.by_id() {
+            let stored = version.with_memtables(|it| facts.look_up(&mut lookup, it))?;
+            if let Some(change) = facts.applied_to(stored) {
+                self.kept.memory.keep(&change);
+                shared.flush_if_full(&mut self.kept)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The rows that these readings add to the current store, whose memtables must be flushed.
+    pub(super) fn changes(
+        mut self,
+        shared: &Shared,
+        erased: &ErasedTenants,
+    ) -> Result<Spill, StoreError> {
+        self.look_up(shared)?;
+        let (version, mut changes) = (shared.version(), Spill::default());
+        let mut lookup = RecordLookup::new(&version.runs);
+        for records in self.kept.into_records() {
+            for arrived in records?.into_iter().filter(|it| !erased.hides(&it.tenant)) {
+                let IdRecord { tenant, hash, .. } = &arrived;
+                let before = lookup.find(&[], tenant, *hash)?;
+                let mut after = before.clone();
+                after.absorb(&arrived.record);
+                if after != before {
+                    changes.memory.apply(&Change {
+                        tenant: arrived.tenant,
+                        hash: arrived.hash,
+                        before,
+                        after,
+                    });
+                    shared.flush_if_full(&mut changes)?;
+                }
+            }
+        }
+        Ok(changes)
+    }
+}
+
+impl Shared {
+    /// Flushes the in-memory part of `spill` to a run if it exceeds its limit.
+    fn flush_if_full(&self, spill: &mut Spill) -> Result<(), StoreError> {
+        spill.flush_if_full(&SpillConfig {
+            files: &self.files,
+            take_number: &|| self.take_number(),
+            bytes_max: self.options.meters_bytes_max() / 2,
+        })
+    }
+}

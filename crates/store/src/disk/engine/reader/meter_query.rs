@@ -1,0 +1,50 @@
+//! Answers queries about readings.
+//!
+//! Invariant: a query that reads more than [`SHORT_ROWS_MAX`] rows becomes a long scan.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use crate::StoreError;
+use crate::disk::engine::shared::{Background, Shared, Version};
+use crate::disk::meters::answer::Begun;
+use crate::disk::meters::page::THREADS_MAX;
+use crate::usage::Scan;
+use crate::util::threads::PROCESSORS;
+use headcount_model::Metered;
+
+/// The most rows that a query reads without queuing as a long scan: up to a quarter of a second.
+const SHORT_ROWS_MAX: u64 = 2_000_000;
+
+impl Shared {
+    /// Answers a query that reads few rows; otherwise returns a long scan for the caller to run.
+    pub(super) fn answer(
+        self: Arc<Self>,
+        mut begun: Begun,
+        version: Arc<Version>,
+    ) -> Result<Scan<Metered>, StoreError> {
+        version
+            .frozen
+            .iter()
+            .for_each(|it| begun.add(&it.read().meters));
+        // Another thread would make a simulation depend on its timing.
+        let has_threads = self.background == Background::Threads;
+        begun.threads = if has_threads {
+            THREADS_MAX.min(*PROCESSORS)
+        } else {
+            0
+        };
+        if !(has_threads && begun.is_large())
+            && let Some(found) = begun.finish(&version.runs, &|rows| rows > SHORT_ROWS_MAX)?
+        {
+            return Ok(Scan::Done(found));
+        }
+        Ok(Scan::Long {
+            sightings: 0,
+            run: Box::new(move |is_cancelled| {
+                let found = begun.finish(&version.runs, &|_| is_cancelled.load(Ordering::Relaxed));
+                found.inspect_err(|error| self.fail(error.clone()))
+            }),
+        })
+    }
+}

@@ -1,0 +1,82 @@
+//! The state of a purge, which the writer requests and the compaction thread carries out.
+//!
+//! Invariant: this state is only in memory, so a restart forgets the request.
+
+use headcount_model::{ErasedTenants, PurgeProgress};
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Stage {
+    #[default]
+    Idle,
+    Rewriting,
+    /// Readers still use files that were replaced.
+    Removing,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum ReadingsPurge {
+    /// None has begun, or the last one has failed.
+    #[default]
+    Absent,
+    /// Asked for by the request with this number.
+    Due(u64),
+    Merged,
+}
+
+/// The state of the purge of a store.
+#[derive(Debug, Default)]
+pub(crate) struct Purge {
+    pub(crate) stage: Stage,
+    /// The number of requests so far. A step cannot complete a request made after the step began.
+    pub(crate) requests: u64,
+    /// The tenants whose erasure marks are dropped too.
+    pub(crate) reopening: ErasedTenants,
+    pub(crate) readings: ReadingsPurge,
+    /// Whether the ingest that was open at the last request is still open.
+    pub(crate) awaits_ingest: bool,
+    /// Whether the next step needs the space of replaced files that readers still use.
+    pub(crate) awaits_readers: bool,
+    /// The number of keys in the runs that are still to be rewritten.
+    pub(crate) keys_left: u64,
+    pub(crate) problem: Option<String>,
+}
+
+impl Purge {
+    pub(crate) fn is_due(&self) -> bool {
+        self.stage == Stage::Rewriting && !self.awaits_ingest && !self.awaits_readers
+    }
+
+    /// Notes that no replaced file is left.
+    pub(crate) fn note_removed(&mut self) {
+        self.awaits_readers = false;
+        if self.stage == Stage::Removing {
+            self.stage = Stage::Idle;
+        }
+    }
+
+    pub(crate) fn progress(&self, has_erased: bool) -> PurgeProgress {
+        // A purge interrupted by a restart must not look finished.
+        if has_erased && self.requests == 0 {
+            return PurgeProgress::failed("no purge has run since its start".to_owned());
+        }
+        PurgeProgress {
+            running: self.stage != Stage::Idle,
+            keys_left: self.keys_left,
+            problem: self.problem.clone(),
+            readings: self.readings != ReadingsPurge::Absent,
+        }
+    }
+
+    pub(crate) fn end(&mut self, problem: Option<String>) {
+        *self = Self {
+            stage: Stage::Removing,
+            requests: self.requests,
+            readings: match self.readings {
+                ReadingsPurge::Due(_) => ReadingsPurge::Absent,
+                ended => ended,
+            },
+            problem,
+            ..Self::default()
+        };
+    }
+}

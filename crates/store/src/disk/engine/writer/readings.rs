@@ -1,0 +1,84 @@
+//! Stages readings (versioned meter values) for the next commit.
+//!
+//! Invariant: a reading's effect is computed against all memtables and runs of the store.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::DiskStore;
+use crate::disk::chunk::record::Record;
+use crate::disk::engine::shared::Shared;
+use crate::disk::meters::facts::Facts;
+use crate::disk::meters::lookup::RecordLookup;
+use crate::disk::meters::staged::Outcome;
+use crate::{Key, StoreError};
+use headcount_model::{GroupName, TenantItems, TenantName};
+use headcount_telemetry as telemetry;
+
+impl DiskStore {
+    /// Stages the readings of `groups` that change something. Returns their number.
+    pub(super) fn stage_readings(&mut self, groups: &[&TenantItems]) -> Result<u64, StoreError> {
+        self.only_erases = Some(false);
+        let committed = || Arc::clone(self.shared.committed.read().erased());
+        let erased = self.erased_before.get_or_insert_with(committed);
+        let kept = groups
+            .iter()
+            .filter(|it| !self.staged.drops(erased, &it.tenant));
+        let facts =
+            Facts::new(kept.flat_map(|it| it.hashes.iter().map(|hash| (&it.tenant, *hash))));
+        let (version, mut outcome) = (self.shared.version(), Outcome::default());
+        let mut lookup = RecordLookup::new(&version.runs);
+        self.staged_readings.reserve(groups.len());
+        version.with_memtables(|memtables| {
+            let mut present = None;
+            for facts in facts.by_id() {
+                present.take_if(|(tenant, _)| *tenant != facts.tenant);
+                let (_, number) = *present.get_or_insert_with(|| {
+                    let ids = GroupName::of_reading_ids(facts.tenant.tenant());
+                    let number = self.staged.number(ids.as_str(), &memtables[0].tenants);
+                    (facts.tenant, number)
+                });
+                // An id whose key is staged is new, and has no record yet.
+                let key = number.map(|it| Key::new(it, &facts.hash));
+                let look_up = || {
+                    if key.is_some_and(|it| self.staged_keys.contains(&it)) {
+                        Ok(Record::default())
+                    } else {
+                        facts.look_up(&mut lookup, memtables)
+                    }
+                };
+                self.staged_readings.add(facts, look_up, &mut outcome)?;
+                (self.staged_readings).limit(self.shared.options.displaced_bytes_max());
+            }
+            Ok::<_, StoreError>(())
+        })?;
+        let changes = outcome.changing.len() as u64;
+        for (group, hash) in outcome.changing {
+            self.staged.add_reading(group, hash);
+        }
+        let misses = outcome.misses.iter();
+        self.misses = (misses.map(|(it, miss)| (it.group.clone(), it.hash, *miss))).collect();
+        self.corrections += outcome.corrections;
+        self.shared.note_conflicts(&outcome.conflicts);
+        Ok(changes)
+    }
+}
+
+impl Shared {
+    fn note_conflicts(&self, conflicts: &[&TenantName]) {
+        let (Some(tenant), count) = (conflicts.first(), conflicts.len() as u64) else {
+            return;
+        };
+        telemetry::count(telemetry::READINGS_CONFLICTING, count);
+        let before = self.conflicts.fetch_add(count, Ordering::Relaxed);
+        // Log a warning each time the number of conflicts doubles.
+        if before.checked_ilog2() < (before + count).checked_ilog2() {
+            tracing::warn!(
+                %tenant,
+                so_far = before + count,
+                "a reading was repeated with other values or dimensions; to correct one, send a \
+                 greater revision"
+            );
+        }
+    }
+}
