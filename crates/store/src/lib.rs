@@ -290,13 +290,14 @@ impl Snapshot {
         counts: impl FnOnce() -> Result<AllCounts, StoreError> + Send + 'static,
     ) -> Self {
         let erased = Arc::clone(committed.erased());
-        let is_shown = move |it: &Result<TenantItems, _>| {
-            !it.as_ref().is_ok_and(|it| erased.hides(&it.tenant))
+        let is_shown = move |read: &Result<TenantItems, _>| {
+            !read.as_ref().is_ok_and(|group| erased.hides(&group.tenant))
         };
         let erased = Arc::clone(committed.erased());
         let counts = move || {
             let all = counts()?;
-            let shown = all.filter(move |it| !it.as_ref().is_ok_and(|(it, _)| erased.hides(it)));
+            let shown =
+                all.filter(move |read| !read.as_ref().is_ok_and(|(group, _)| erased.hides(group)));
             Ok(Box::new(shown) as AllCounts)
         };
         Self {

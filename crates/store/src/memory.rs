@@ -104,7 +104,10 @@ impl Items {
 
     /// Removes the keys of some groups. Returns the totals of the others. No key may be staged.
     fn remove(&mut self, is_gone: impl Fn(&GroupName) -> bool) -> KeyTotals {
-        let kept = self.sorted().into_iter().filter(|it| !is_gone(&it.tenant));
+        let kept = self
+            .sorted()
+            .into_iter()
+            .filter(|group| !is_gone(&group.tenant));
         self.tenants = Tenants::with_capacity(0, self.tenants.partitioning());
         self.keys.clear();
         self.readings.retain(|(tenant, _), _| !is_gone(tenant));
@@ -303,11 +306,13 @@ impl Store for MemoryStore {
                     let id = (items.tenant.tenant().into(), *hash);
                     let mut before = known.readings.get(&id).cloned().unwrap_or_default();
                     let staged = self.staged.readings().iter();
-                    let staged =
-                        staged.filter(|it| (it.0.ids(), it.1) == (items.tenant.ids(), *hash));
+                    let staged = staged.filter(|reading| {
+                        (reading.0.ids(), reading.1) == (items.tenant.ids(), *hash)
+                    });
                     staged.for_each(|(group, _)| _ = add_reading(&mut before, group, *hash));
-                    let miss = (items.tenant.version()).and_then(|it| before.versions.miss(&it));
-                    (self.misses).extend(miss.map(|it| (items.tenant.clone(), *hash, it)));
+                    let miss =
+                        (items.tenant.version()).and_then(|version| before.versions.miss(&version));
+                    (self.misses).extend(miss.map(|miss| (items.tenant.clone(), *hash, miss)));
                     let corrects = |version| is_correction(&before.versions, &version, miss);
                     self.corrections += u64::from(items.tenant.version().is_some_and(corrects));
                     if add_reading(&mut before, &items.tenant, *hash) {
@@ -390,7 +395,7 @@ impl Store for MemoryStore {
     fn purge(&mut self, reopen: Option<&TenantName>) -> Result<(), StoreError> {
         self.commit()?;
         let mut committed = self.shared.committed.write();
-        if let Some(tenant) = reopen.filter(|it| committed.erased().hides(it)) {
+        if let Some(tenant) = reopen.filter(|tenant| committed.erased().hides(tenant)) {
             let mark = GroupName::of_mark(tenant.tenant());
             committed.totals = self.shared.items.write().remove(|group| *group == mark);
             committed.reopen(&[tenant.clone()].into_iter().collect(), 0);
@@ -420,7 +425,9 @@ impl Store for MemoryStore {
         for (tenant, hashes) in &ingest {
             committed.has_extended |= tenant.is_extended();
             match tenant.kind() {
-                GroupKind::Readings => hashes.iter().for_each(|it| items.add_reading(tenant, *it)),
+                GroupKind::Readings => hashes
+                    .iter()
+                    .for_each(|hash| items.add_reading(tenant, *hash)),
                 _ => committed.add_ingested(tenant, items.insert(tenant, hashes)),
             }
         }
@@ -491,7 +498,7 @@ impl StoreReader for MemoryReader {
     ) -> PendingRead<Vec<PartitionCounts>> {
         let items = self.shared.items.read();
         if committed.voids() > 0 {
-            return PendingRead::Known(tenants.iter().map(|it| items.counts(it)).collect());
+            return PendingRead::Known(tenants.iter().map(|tenant| items.counts(tenant)).collect());
         }
         let counts = tenants.iter().map(|tenant| {
             let mut counts = committed.partitioning().zeros();
@@ -516,10 +523,12 @@ impl StoreReader for MemoryReader {
         let tenants = tenants.map(|name| (name.clone(), items.counts(&name)));
         let shown = tenants.filter(|(_, counts)| counts.iter().any(|count| *count > 0));
         let metered = items.readings.keys().map(|(tenant, _)| tenant);
-        let metered =
-            metered.filter(|it| !is_before(it.as_str()) && it.as_str().starts_with(&range.prefix));
-        let all =
-            BTreeMap::from_iter(shown.chain(metered.map(|it| (it.clone(), items.counts(it)))));
+        let metered = metered.filter(|tenant| {
+            !is_before(tenant.as_str()) && tenant.as_str().starts_with(&range.prefix)
+        });
+        let all = BTreeMap::from_iter(
+            shown.chain(metered.map(|tenant| (tenant.clone(), items.counts(tenant)))),
+        );
         PendingRead::Known(all.into_iter().take(range.limit).collect())
     }
 
@@ -531,7 +540,9 @@ impl StoreReader for MemoryReader {
         let mut begun = Begun::new(question.clone(), Arc::default(), committed.reading_ids());
         begun.add(&self.shared.items.read().meters());
         let found = begun.finish(&[], &|_| false);
-        found.map(|it| Scan::Done(it.unwrap_or_default())).into()
+        found
+            .map(|metered| Scan::Done(metered.unwrap_or_default()))
+            .into()
     }
 
     fn usage(
@@ -540,7 +551,10 @@ impl StoreReader for MemoryReader {
         asked: &UsageOf,
     ) -> PendingRead<Scan> {
         let items = self.shared.items.read();
-        let each = asked.tenants.iter().map(|it| items.usage(it, asked));
+        let each = asked
+            .tenants
+            .iter()
+            .map(|tenant| items.usage(tenant, asked));
         let each = each.map(|usage| match asked.measure {
             Measure::Distinct => usage,
             Measure::New => Usage {

@@ -230,7 +230,10 @@ pub fn finer_part(
     partitioning: Partitioning,
 ) -> Result<Option<(Partition, Partitioning)>, StoreError> {
     let finer = (partitioning.count() + 1..).map_while(Partitioning::new);
-    let (mut candidates, mut sampled) = (Vec::from_iter(finer.map(|it| (None, it))), 0);
+    let (mut candidates, mut sampled) = (
+        Vec::from_iter(finer.map(|partitioning| (None, partitioning))),
+        0,
+    );
     for group in reader.snapshot()?.items {
         let group = group?;
         let sample = group
@@ -244,7 +247,7 @@ pub fn finer_part(
         candidates.retain_mut(|(partition, finer)| {
             let of_tenant = finer.of_tenant(group.tenant.as_str());
             let mut found = sample.clone().map(|hash| of_tenant.of(hash));
-            found.all(|it| it == *partition.get_or_insert(it))
+            found.all(|actual| actual == *partition.get_or_insert(actual))
         });
         if candidates.is_empty() {
             break;

@@ -51,7 +51,12 @@ impl Turns {
     /// Queues a scan of `counter`. A full queue evicts a scan of a caller that holds more slots.
     pub(crate) fn enter(&self, counter: Number, share: Share) -> Result<ScanSlot<'_>, QueryError> {
         let entries = &mut *self.0.lock();
-        if entries.iter().filter(|it| it.counter == counter).count() >= LONG_SCANS_MAX {
+        if entries
+            .iter()
+            .filter(|entry| entry.counter == counter)
+            .count()
+            >= LONG_SCANS_MAX
+        {
             let at = displaced(entries, counter, &share).ok_or(QueryError::Busy)?;
             entries.remove(at);
         }
@@ -92,7 +97,7 @@ impl ScanSlot<'_> {
 impl Drop for ScanSlot<'_> {
     fn drop(&mut self) {
         let entries = &mut *self.turns.0.lock();
-        entries.retain(|it| it.number != self.number);
+        entries.retain(|entry| entry.number != self.number);
         give_turn(entries);
     }
 }
@@ -100,20 +105,20 @@ impl Drop for ScanSlot<'_> {
 /// The scan to evict from a full queue: the last waiting scan of the caller with the most slots.
 /// With a difference of one, two callers would only evict each other in turn.
 fn displaced(entries: &[Entry], counter: Number, newcomer: &Share) -> Option<usize> {
-    let here = || (entries.iter().enumerate()).filter(|(_, it)| it.counter == counter);
-    let places = |share: &Share| here().filter(|(_, it)| it.share == *share).count();
-    let waiting = here().filter(|(_, it)| it.waiting.is_some());
-    let (at, last) = waiting.max_by_key(|(_, it)| places(&it.share))?;
+    let here = || (entries.iter().enumerate()).filter(|(_, entry)| entry.counter == counter);
+    let places = |share: &Share| here().filter(|(_, entry)| entry.share == *share).count();
+    let waiting = here().filter(|(_, entry)| entry.waiting.is_some());
+    let (at, last) = waiting.max_by_key(|(_, entry)| places(&entry.share))?;
     (places(&last.share) >= places(newcomer) + 2).then_some(at)
 }
 
 /// The scan that may start now: the first waiting scan of the caller with the fewest running. A
 /// multi-partition read thus keeps making progress, however long another caller's scans take.
 fn next(entries: &[Entry]) -> Option<usize> {
-    let running = Vec::from_iter(entries.iter().filter(|it| it.waiting.is_none()));
-    let turns = |share: &Share| running.iter().filter(|it| it.share == *share).count();
-    let waiting = (entries.iter().enumerate()).filter(|(_, it)| it.waiting.is_some());
-    let (at, _) = waiting.min_by_key(|(_, it)| turns(&it.share))?;
+    let running = Vec::from_iter(entries.iter().filter(|entry| entry.waiting.is_none()));
+    let turns = |share: &Share| running.iter().filter(|entry| entry.share == *share).count();
+    let waiting = (entries.iter().enumerate()).filter(|(_, entry)| entry.waiting.is_some());
+    let (at, _) = waiting.min_by_key(|(_, entry)| turns(&entry.share))?;
     (running.len() < RUNNING_MAX).then_some(at)
 }
 
@@ -125,7 +130,7 @@ fn give_turn(entries: &mut [Entry]) {
     // If the query was cancelled, its slot is dropped next, which starts another scan.
     let _ = entry.waiting.take().map(|tell| tell.send(()));
     let share = entry.share.clone();
-    entries.sort_by_key(|it| it.share == share);
+    entries.sort_by_key(|entry| entry.share == share);
 }
 
 #[cfg(test)]
@@ -155,8 +160,9 @@ mod tests {
         assert_eq!(all.each_ref().map(Vec::len), [16, 8, 5, 4]);
         assert_eq!(running(&mut all[0][..2]), 2, "none that runs is displaced");
         let kept = all.each_mut().map(|places| {
-            let each = places.iter_mut().map(|it| it.turn().now_or_never());
-            each.filter(|it| *it != Some(Err(QueryError::Busy))).count()
+            let each = places.iter_mut().map(|slot| slot.turn().now_or_never());
+            each.filter(|turn| *turn != Some(Err(QueryError::Busy)))
+                .count()
         });
         assert_eq!(kept, [4; 4]);
         assert_eq!(fill(&turns, Number::unique(), "a").len(), LONG_SCANS_MAX);
@@ -166,8 +172,12 @@ mod tests {
     fn a_read_of_several_partitions_keeps_one_turn() {
         let turns = Turns::default();
         let counters = [(); 3].map(|()| Number::unique());
-        let mut heavy = Vec::from_iter(counters.iter().flat_map(|it| fill(&turns, *it, "a")));
-        let light = counters.map(|it| enter(&turns, it, "b").expect("a place"));
+        let mut heavy = Vec::from_iter(
+            counters
+                .iter()
+                .flat_map(|counter| fill(&turns, *counter, "a")),
+        );
+        let light = counters.map(|counter| enter(&turns, counter, "b").expect("a place"));
         heavy.remove(0);
         for mut place in light {
             assert!(place.has_turn());
@@ -184,7 +194,7 @@ mod tests {
         let mut places = Vec::from_iter(keys.map(place));
         let _endless = places.remove(0);
         let mut order = String::new();
-        while let Some(at) = places.iter_mut().position(|(_, it)| it.has_turn()) {
+        while let Some(at) = places.iter_mut().position(|(_, slot)| slot.has_turn()) {
             order += places.remove(at).0;
         }
         assert_eq!(order, "abcbcbaaa");

@@ -256,11 +256,15 @@ impl MergeHarm {
             if new.len() + lacking.len() > VOIDS_MAX {
                 found.add(Harm::MayVoid, tenant.into(), lacking.len() as u64);
             } else {
-                new.extend(lacking.into_iter().map(|it| (GroupName::from(tenant), it)));
+                new.extend(
+                    lacking
+                        .into_iter()
+                        .map(|hash| (GroupName::from(tenant), hash)),
+                );
             }
         }
         for of_tenant in new.chunk_by(|one, next| one.0 == next.0) {
-            let (ids, hashes) = (&of_tenant[0].0, of_tenant.iter().map(|it| it.1).collect());
+            let (ids, hashes) = (&of_tenant[0].0, of_tenant.iter().map(|key| key.1).collect());
             let counted = of_tenant.len() - live.lacking(ids, hashes).await?.len();
             if counted > 0 {
                 found.add(Harm::Voids, ids.tenant().into(), counted as u64);
@@ -305,7 +309,8 @@ impl fmt::Display for MergeHarm {
                 Harm::CorrectsReadings => ("change", "readings"),
             };
             let named = tally.named.iter();
-            let named = named.map(|(it, keys)| format!("{keys} {unit} of {:?}", it.as_str()));
+            let named =
+                named.map(|(tenant, keys)| format!("{keys} {unit} of {:?}", tenant.as_str()));
             let others = (tally.others > 0).then(|| format!("{} of other tenants", tally.others));
             format!("{verb} {}", Vec::from_iter(named.chain(others)).join(", "))
         });
@@ -437,8 +442,8 @@ mod tests {
     /// Readings of the tenant `t` with an amount, or their voids.
     fn readings(ids: Range<u32>, amount: Option<i64>) -> Vec<TenantItems> {
         let (tenant, no_dimensions): (_, &mut [(&str, &str)]) = (name("t"), &mut []);
-        let version = amount.map_or_else(Version::void, |it| {
-            Version::new((0, 0), &mut [("m", it.into())], no_dimensions).expect("valid")
+        let version = amount.map_or_else(Version::void, |amount| {
+            Version::new((0, 0), &mut [("m", amount.into())], no_dimensions).expect("valid")
         });
         vec![
             keys(GroupName::of_reading_ids(tenant.tenant()), ids.clone()),
@@ -558,7 +563,7 @@ mod tests {
                     expected.add(Harm::Voids, tenant.clone(), counted.len() as u64);
                 }
                 let (of_voids, of_ids) = (tenant.voids(), GroupName::from(tenant));
-                own.extend([&of_voids, &of_ids].map(|it| keys(it.clone(), voids.clone())));
+                own.extend([&of_voids, &of_ids].map(|group| keys(group.clone(), voids.clone())));
                 live.extend([keys(of_ids, &posted | &voided), keys(of_voids, voided)]);
             }
             let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();

@@ -81,7 +81,7 @@ fn misses(store: &mut impl Store, batch: &Batch) -> Vec<(usize, Miss)> {
         .map(|(group, hash, miss)| ((group, hash), *miss));
     let misses = HashMap::<_, _>::from_iter(misses);
     let groups = batch.tenants().iter();
-    let items = groups.flat_map(|it| it.hashes.iter().map(|hash| (&it.tenant, hash)));
+    let items = groups.flat_map(|group| group.hashes.iter().map(|hash| (&group.tenant, hash)));
     let found = items.enumerate();
     (found.filter_map(|(index, item)| Some((index, *misses.get(&item)?)))).collect()
 }
@@ -89,7 +89,7 @@ fn misses(store: &mut impl Store, batch: &Batch) -> Vec<(usize, Miss)> {
 /// Splits the groups of a batch into deletions (erasure marks and voids) and the rest.
 fn split(batch: &Batch) -> (&[TenantItems], &[TenantItems]) {
     let groups = batch.tenants();
-    let back = groups.iter().take_while(|it| it.kind().takes_back());
+    let back = groups.iter().take_while(|group| group.kind().takes_back());
     groups.split_at(back.count())
 }
 
@@ -111,7 +111,7 @@ fn insert(
     // Deletions go first, so that the items they delete are not reported as new.
     if !back.is_empty() {
         others += store.insert_all(partition, back, None)?;
-        let voids = back.iter().filter(|it| it.kind().needs_id());
+        let voids = back.iter().filter(|group| group.kind().needs_id());
         others += store.insert_all(partition, &ids_of(voids), None)?;
     }
     // New items are flagged by batch index, so the deletions stay in the list as placeholders.
@@ -315,12 +315,12 @@ mod tests {
             ([&both, &both], 1),
         ] {
             let mut store = store();
-            let applied = batches.map(|it| apply(&mut store, it).expect("applies").1.count);
+            let applied = batches.map(|batch| apply(&mut store, batch).expect("applies").1.count);
             assert_eq!(applied.iter().sum::<u64>(), new);
             store.commit().expect("commits");
             let counts = names
                 .each_ref()
-                .map(|it| store.reader().count(it).expect("read"));
+                .map(|name| store.reader().count(name).expect("read"));
             assert_eq!(counts, [1, 0]);
             for batch in batches {
                 assert_eq!(

@@ -14,7 +14,9 @@ impl CounterControl {
         Arc::new(move |what| {
             let control = self.clone();
             let begun = async move { control.send(Command::Purge(what)).await };
-            begun.map(|it| it.map_err(|why| why.to_string())).boxed()
+            begun
+                .map(|sent| sent.map_err(|why| why.to_string()))
+                .boxed()
         })
     }
 }

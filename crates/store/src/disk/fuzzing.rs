@@ -249,7 +249,7 @@ fn read_meter(reader: &impl StoreReader, period: &Period) -> Result<(), StoreErr
     }
     for (tenant, order) in [Order::Asc, Order::Desc]
         .into_iter()
-        .filter_map(|it| Some((tenant(0)?, it)))
+        .filter_map(|order| Some((tenant(0)?, order)))
     {
         let question = MeterQuestion::List(Box::new(ListOf {
             tenant,

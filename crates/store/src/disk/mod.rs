@@ -404,7 +404,7 @@ impl DiskOptions {
         is_short
             .then(|| limits.find(suffices))
             .flatten()
-            .map(|it| it as u64)
+            .map(|limit| limit as u64)
     }
 
     /// Memory for the filters of all runs, in bytes: the part of the limit that memtables and

@@ -288,7 +288,7 @@ mod tests {
                 prop_assert_eq!(files.names().expect("listed"), [""; 0]);
                 let mut sorted = Vec::new();
                 let drained = sorter.drain(|some| {
-                    sorted.extend(some.iter().map(|it| (it.hash(), it.tag())));
+                    sorted.extend(some.iter().map(|record| (record.hash(), record.tag())));
                     Ok(true)
                 });
                 drained.expect("drained");

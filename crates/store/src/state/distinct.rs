@@ -39,13 +39,13 @@ impl DistinctNames {
     pub(crate) fn add(&mut self, names: &[GroupName]) {
         let kept = &mut self.0;
         let greatest = kept.get(KEPT - 1).copied().unwrap_or(u64::MAX);
-        let tenants = names.iter().filter(|it| {
+        let tenants = names.iter().filter(|group| {
             matches!(
-                it.kind(),
+                group.kind(),
                 GroupKind::Ids | GroupKind::ReadingIds | GroupKind::Mark
             )
         });
-        let hashes = tenants.map(|it| name_hash(it.tenant().as_str(), STORED_SEEDS));
+        let hashes = tenants.map(|group| name_hash(group.tenant().as_str(), STORED_SEEDS));
         let is_new = |hash: &u64| *hash <= greatest && kept.binary_search(hash).is_err();
         let mut new: Vec<u64> = hashes.filter(is_new).collect();
         new.sort_unstable();
@@ -64,7 +64,9 @@ impl DistinctNames {
     /// Removes names, unless the number is an estimate anyway.
     pub(crate) fn remove(&mut self, names: &ErasedTenants) {
         if !names.is_empty() && self.0.len() < KEPT {
-            let removed = names.iter().map(|it| name_hash(it.as_str(), STORED_SEEDS));
+            let removed = names
+                .iter()
+                .map(|tenant| name_hash(tenant.as_str(), STORED_SEEDS));
             let removed = BTreeSet::from_iter(removed);
             self.0.retain(|hash| !removed.contains(hash));
         }

@@ -38,8 +38,12 @@ impl Earliest {
     #[inline]
     pub(crate) fn yields_to(self, fact: Self, mut add: impl FnMut(Quarter, i64)) -> bool {
         if fact < self {
-            self.quarter().into_iter().for_each(|it| add(it, -1));
-            fact.quarter().into_iter().for_each(|it| add(it, 1));
+            self.quarter()
+                .into_iter()
+                .for_each(|quarter| add(quarter, -1));
+            fact.quarter()
+                .into_iter()
+                .for_each(|quarter| add(quarter, 1));
         }
         fact < self
     }

@@ -91,8 +91,8 @@ impl GrowthSample {
     pub(crate) fn forget(&mut self, reopened: &ErasedTenants) {
         let windows = self.last.iter_mut().chain([&mut self.present]);
         for name in windows
-            .flat_map(|it| &mut it.sample)
-            .filter(|it| reopened.hides(it))
+            .flat_map(|window| &mut window.sample)
+            .filter(|group| reopened.hides(group))
         {
             *name = GroupName::of_mark(name.tenant());
         }
@@ -106,7 +106,7 @@ impl GrowthSample {
         let mut estimates: HashMap<&GroupName, f64> = HashMap::new();
         for window in &windows {
             let weight = window.items as f64 / window.sample.len().max(1) as f64;
-            for tenant in window.sample.iter().filter(|it| it.is_ids()) {
+            for tenant in window.sample.iter().filter(|group| group.is_ids()) {
                 *estimates.entry(tenant).or_default() += weight;
             }
         }

@@ -141,7 +141,7 @@ impl Tenants {
         if let Some(last) = self.names.len().checked_sub(1) {
             let names = numbers
                 .iter()
-                .map(|it| &self.names[last.min(it.0 as usize)]);
+                .map(|number| &self.names[last.min(number.0 as usize)]);
             std::hint::black_box(names.map(|name| name.as_str().len()).sum::<usize>());
         }
     }
@@ -176,7 +176,7 @@ impl Tenants {
             .names
             .iter()
             .zip(counts)
-            .filter(|(it, _)| is_wanted(it));
+            .filter(|(group, _)| is_wanted(group));
         KeyTotals::of(groups.map(|(name, counts)| (name, counts.iter().sum())))
     }
 

@@ -185,7 +185,8 @@ impl WriteBatch {
     /// `committed`. That includes a second mark.
     #[inline]
     pub(crate) fn drops(&self, committed: &ErasedTenants, group: &GroupName) -> bool {
-        let has = |it: &ErasedTenants| !it.is_empty() && it.contains(group.tenant().as_str());
+        let has =
+            |erased: &ErasedTenants| !erased.is_empty() && erased.contains(group.tenant().as_str());
         has(committed) || has(&self.erased)
     }
 

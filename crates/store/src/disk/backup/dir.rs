@@ -88,7 +88,7 @@ impl BackupDir {
         let mut origin = origin::read(&dir)?;
         // A crash or an earlier release may have replaced the index but not the origin, and a
         // backup with different items needs a different epoch.
-        if let Some(restored) = origin.as_mut().and_then(|it| it.restored.as_mut()) {
+        if let Some(restored) = origin.as_mut().and_then(|origin| origin.restored.as_mut()) {
             restored.epoch.0 ^= u128::from(index.taken_at_ms) << 64;
         }
         Ok(Some(BackupLabel {

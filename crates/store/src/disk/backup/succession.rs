@@ -52,12 +52,14 @@ impl Backup<'_> {
         let Some(before) = older.history()? else {
             return Ok(None);
         };
-        Ok(self.history()?.map(|it| it.contains_history(&before)))
+        Ok(self
+            .history()?
+            .map(|history| history.contains_history(&before)))
     }
 
     /// Whether merging `older` into this backup would change nothing. Reads both backups.
     fn has_content_of(self, older: Self) -> Result<bool, StoreError> {
-        let reader = |it: Self| reader_of(it.files, it.index, DiskOptions::default());
+        let reader = |backup: Self| reader_of(backup.files, backup.index, DiskOptions::default());
         let compare = || {
             let (newer, older) = (reader(self)?, reader(older)?);
             contains(newer.snapshot()?, older.snapshot()?)
@@ -117,8 +119,8 @@ fn contains(newer: Snapshot, older: Snapshot) -> Result<bool, StoreError> {
     let mut held = keys(newer.items).peekable();
     for key in keys(older.items) {
         let key = key?;
-        while take_if(&mut held, |it| *it < key)?.is_some() {}
-        if take_if(&mut held, |it| *it == key)?.is_none() && !erased.hides(&key.0) {
+        while take_if(&mut held, |held_key| *held_key < key)?.is_some() {}
+        if take_if(&mut held, |held_key| *held_key == key)?.is_none() && !erased.hides(&key.0) {
             return Ok(false);
         }
     }
@@ -130,15 +132,15 @@ fn contains(newer: Snapshot, older: Snapshot) -> Result<bool, StoreError> {
         let id = id_of(&reading);
         if last_id.replace(id.clone()).as_ref() != Some(&id) {
             record = Record::default();
-            while take_if(&mut held, |it| id_of(it) < id)?.is_some() {}
-            while let Some((group, _)) = take_if(&mut held, |it| id_of(it) == id)? {
+            while take_if(&mut held, |key| id_of(key) < id)?.is_some() {}
+            while let Some((group, _)) = take_if(&mut held, |key| id_of(key) == id)? {
                 if let Some((version, id)) = group.reading() {
                     record.add(&version, id.unwrap_or_default());
                 }
             }
         }
         let wins = (reading.0.reading())
-            .is_none_or(|(it, id)| record.yields_to(&it, id.unwrap_or_default()));
+            .is_none_or(|(version, id)| record.yields_to(&version, id.unwrap_or_default()));
         if wins && !erased.hides(&reading.0) {
             return Ok(false);
         }
@@ -154,7 +156,7 @@ fn keys(groups: AllItems) -> impl Iterator<Item = Result<Key, StoreError>> {
             group
                 .hashes
                 .iter()
-                .map(|it| Ok((group.tenant.clone(), *it))),
+                .map(|hash| Ok((group.tenant.clone(), *hash))),
         ),
         Err(error) => vec![Err(error)],
     })

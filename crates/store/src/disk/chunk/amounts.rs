@@ -45,7 +45,7 @@ fn take(cursor: &mut Cursor<'_>) -> Option<Decimal> {
 #[inline]
 fn length(bytes: &[u8], count: usize) -> Option<usize> {
     let after_varint =
-        |at: usize| Some(at + 1 + bytes.get(at..)?.iter().position(|it| *it < 0x80)?);
+        |at: usize| Some(at + 1 + bytes.get(at..)?.iter().position(|byte| *byte < 0x80)?);
     let mut at = 0;
     for _ in 0..count {
         // Zigzag keeps the sign in bit 0, and inverts the other bits of a negative number.
@@ -85,15 +85,17 @@ mod tests {
 
     fn decimal() -> impl Strategy<Value = Decimal> {
         let whole = prop_oneof![-2..2_i128, -10_i128.pow(37)..10_i128.pow(37)];
-        let fraction = (0..1_000_u64, 0..10_u32).prop_map(|(it, zeros)| it * 10_u64.pow(zeros));
-        (whole, fraction).prop_map(|(whole, it)| Decimal::from_parts(whole, it).expect("valid"))
+        let fraction =
+            (0..1_000_u64, 0..10_u32).prop_map(|(digits, zeros)| digits * 10_u64.pow(zeros));
+        (whole, fraction)
+            .prop_map(|(whole, fraction)| Decimal::from_parts(whole, fraction).expect("valid"))
     }
 
     proptest! {
         #[test]
         fn amounts_survive_the_round_trip(amounts in prop::collection::vec(decimal(), 0..5)) {
             let mut bytes = Vec::new();
-            amounts.iter().for_each(|it| put(&mut bytes, *it));
+            amounts.iter().for_each(|amount| put(&mut bytes, *amount));
             prop_assert_eq!(&Vec::from_iter(all(&bytes)), &amounts);
             prop_assert_eq!(length(&bytes, amounts.len()), Some(bytes.len()));
             prop_assert_eq!(length(&bytes, amounts.len() + 1), None);

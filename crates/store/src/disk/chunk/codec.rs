@@ -305,7 +305,8 @@ mod tests {
         );
         let version = (numbers, values, dimensions).prop_map(|(numbers, values, dimensions)| {
             let amount = |units| Decimal::value(&format!("{units}e-9")).expect("valid");
-            let mut values = Vec::from_iter(values.into_iter().map(|it| (it.0, amount(it.1))));
+            let mut values =
+                Vec::from_iter(values.into_iter().map(|pair| (pair.0, amount(pair.1))));
             Version::new(numbers, &mut values, &mut Vec::from_iter(dimensions)).expect("valid")
         });
         prop_oneof![9 => version, 1 => Just(Version::void())]
@@ -345,7 +346,8 @@ mod tests {
             Encoder::default().encode(&chunk.split(), Kind::Line, &mut bytes);
             let decoded = Columns::Hashes.decode(&bytes, Kind::Line).expect("decoded");
             prop_assert!(decoded.rows().eq(chunk.rows()));
-            prop_assert!(decoded.rows().map(|it| it.version()).eq(rows.into_iter().map(|it| it.0)));
+            let versions = decoded.rows().map(|row| row.version());
+            prop_assert!(versions.eq(rows.into_iter().map(|row| row.0)));
             for field in [Field::Value, Field::Digest] {
                 let wanted = Wanted { meter: "b", names: vec!["e", "f", "d"], field: Some(field) };
                 let projected = wanted.decode(&bytes, Kind::Line).expect("decoded");
@@ -358,7 +360,7 @@ mod tests {
             prop_assert!(Columns::Ids.decode(cut, Kind::Line).is_none());
             *at.get_mut(&mut bytes) = byte;
             let damaged = Columns::Hashes.decode(&bytes, Kind::Line);
-            damaged.iter().flat_map(Chunk::rows).for_each(|it| _ = it.version().parts());
+            damaged.iter().flat_map(Chunk::rows).for_each(|row| _ = row.version().parts());
         }
     }
 }

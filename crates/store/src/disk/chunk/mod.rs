@@ -54,10 +54,10 @@ impl Ord for SortKey {
     /// The same order as `#[derive(Ord)]`, without calling `memcmp`.
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
-        let numbers = |it: &Self| {
-            let [head @ .., a, b, c, d] = it.hash.0;
+        let numbers = |key: &Self| {
+            let [head @ .., a, b, c, d] = key.hash.0;
             (
-                it.time_ms,
+                key.time_ms,
                 u64::from_be_bytes(head),
                 u32::from_be_bytes([a, b, c, d]),
             )

@@ -27,7 +27,9 @@ impl Record {
     /// Whether `id` replaces the stored id text. On a hash collision the smaller text wins, so that
     /// replicas still agree.
     fn yields_to_id(&self, id: &str) -> bool {
-        !id.is_empty() && !self.versions.is_void() && self.id.as_deref().is_none_or(|it| id < it)
+        !id.is_empty()
+            && !self.versions.is_void()
+            && self.id.as_deref().is_none_or(|known| id < known)
     }
 
     /// Whether adding `version` and the id text, which may be empty, would change the record.
@@ -55,13 +57,14 @@ impl Record {
     /// See [`GroupName::is_extended`].
     pub(crate) fn is_extended(&self) -> bool {
         let mut versions = self.versions.unordered();
-        self.id.is_some() || versions.any(|it| it.parts().exceeds_former_limits())
+        self.id.is_some() || versions.any(|version| version.parts().exceeds_former_limits())
     }
 
     /// The approximate size of its versions as text, each with the id.
     pub(crate) fn bytes(&self) -> usize {
         let each = self.versions.unordered();
-        each.map(|it| it.as_str().len() + self.id().len()).sum()
+        each.map(|version| version.as_str().len() + self.id().len())
+            .sum()
     }
 
     /// The record as key groups, one per version, in version order.
@@ -86,7 +89,8 @@ impl Change {
     /// The versions to store: the new ones or, if only the id text is new, any one to carry it.
     pub(crate) fn new_versions(&self) -> SmallVec<[&Version; 1]> {
         let all = || self.after.versions.unordered();
-        let mut new = SmallVec::from_iter(all().filter(|it| !self.before.versions.has(it)));
+        let mut new =
+            SmallVec::from_iter(all().filter(|version| !self.before.versions.has(version)));
         if new.is_empty() {
             new.extend(all().take(1));
         }

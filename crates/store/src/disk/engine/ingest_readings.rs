@@ -46,7 +46,8 @@ impl IngestReadings {
         let facts = Facts::new(arrived.iter().map(|(group, hash)| (group, *hash)));
         let mut lookup = RecordLookup::new(&version.runs);
         for facts in facts.by_id() {
-            let stored = version.with_memtables(|it| facts.look_up(&mut lookup, it))?;
+            let stored =
+                version.with_memtables(|memtables| facts.look_up(&mut lookup, memtables))?;
             if let Some(change) = facts.applied_to(stored) {
                 self.kept.memory.keep(&change);
                 shared.flush_if_full(&mut self.kept)?;
@@ -65,7 +66,10 @@ impl IngestReadings {
         let (version, mut changes) = (shared.version(), Spill::default());
         let mut lookup = RecordLookup::new(&version.runs);
         for records in self.kept.into_records() {
-            for arrived in records?.into_iter().filter(|it| !erased.hides(&it.tenant)) {
+            for arrived in records?
+                .into_iter()
+                .filter(|record| !erased.hides(&record.tenant))
+            {
                 let IdRecord { tenant, hash, .. } = &arrived;
                 let before = lookup.find(&[], tenant, *hash)?;
                 let mut after = before.clone();

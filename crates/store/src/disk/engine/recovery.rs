@@ -300,7 +300,7 @@ fn read_committed_state(
         .iter()
         .try_fold(0_u64, |sum, run| sum.checked_add(run.keys));
     let sightings = keys.and_then(|keys| keys.checked_sub(committed.items()));
-    if let Some(sightings) = sightings.filter(|it| *it == 0 || manifest.is_dated) {
+    if let Some(sightings) = sightings.filter(|count| *count == 0 || manifest.is_dated) {
         committed.totals.sightings = sightings;
         return Ok(committed);
     }

@@ -85,7 +85,7 @@ impl Unflushed {
         if self.keys == 0 && self.meters.iter().all(Excerpt::is_empty) {
             return Ok(None);
         }
-        let sorted = |it: &MemtableView| Source::memory(it.sorted());
+        let sorted = |view: &MemtableView| Source::memory(view.sorted());
         let mut merged = MergeIter::new(self.memtables.iter().map(sorted).collect())?;
         let mut writer = RunWriter::create(files, number, filters.make(self.keys))?;
         let mut hashes = Vec::new();

@@ -280,7 +280,8 @@ impl Manifest {
             FORMER,
         ]
         .into_iter();
-        let (version, mut cursor) = formats.find_map(|it| Some((it.version, it.fields(bytes)?)))?;
+        let (version, mut cursor) =
+            formats.find_map(|format| Some((format.version, format.fields(bytes)?)))?;
         let mut manifest = Self {
             is_former: version == FORMER.version,
             is_dated: version >= WITH_SIGHTINGS.version,
@@ -337,7 +338,8 @@ mod tests {
             let epochs = if is_former { 0 } else { epochs };
             let lines = lines.filter(|_| derived.is_some() && is_dated && !is_former);
             let manifest = Manifest {
-                lines_derived: lines.map(|it| it.0), has_extended: lines.is_some_and(|it| it.1),
+                lines_derived: lines.map(|lines| lines.0),
+                has_extended: lines.is_some_and(|lines| lines.1),
                 is_former, partitioning, commit, checkpoint, epochs, first_segment, next_number,
                 runs, is_dated: is_dated && !is_former,
                 has_deletions: has_deletions && is_dated && !is_former,

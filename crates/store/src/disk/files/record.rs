@@ -90,7 +90,7 @@ pub(crate) fn encode(
     encode_payload(out, staged, keys);
     if !older.is_empty() || !staged.readings().is_empty() {
         out.extend_from_slice(&(older.len() as u32).to_le_bytes());
-        out.extend(older.iter().flat_map(|it| it.0.to_le_bytes()));
+        out.extend(older.iter().flat_map(|earliest| earliest.0.to_le_bytes()));
         out.extend_from_slice(&(staged.readings().len() as u32).to_le_bytes());
         for (group, hash) in staged.readings() {
             encode_name(out, group);

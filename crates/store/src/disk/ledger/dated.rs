@@ -68,7 +68,10 @@ impl DatedTenants {
         let latest = self.latest(tenant, ids.len(), memtables, runs)?;
         let group = GroupName::from(tenant);
         for id in ids.iter_mut().filter(|id| latest <= id.incoming) {
-            if !memtables.iter().any(|it| it.contains(&group, &id.hash)) {
+            if !memtables
+                .iter()
+                .any(|memtable| memtable.contains(&group, &id.hash))
+            {
                 id.stored = latest;
             }
         }
@@ -145,7 +148,7 @@ fn prove(
     }
     let keys = |group: GroupName| {
         let mut loaded = LoadedBlock::default();
-        let in_memory = memtables.iter().map(|it| Ok(it.count(&group)));
+        let in_memory = memtables.iter().map(|memtable| Ok(memtable.count(&group)));
         let in_runs = runs.iter();
         let in_runs = in_runs.map(|run| run.keys_between(&group, &group, &mut loaded));
         in_memory.chain(in_runs).sum::<Result<u64, StoreError>>()

@@ -55,8 +55,8 @@ impl OfKind {
     fn advance(&mut self) -> Result<(), StoreError> {
         loop {
             let group = self.merged.next(&mut self.hashes)?;
-            if group.is_none_or(|it| it.kind() >= self.kind) {
-                self.group = group.filter(|it| it.kind() == self.kind).cloned();
+            if group.is_none_or(|group| group.kind() >= self.kind) {
+                self.group = group.filter(|group| group.kind() == self.kind).cloned();
                 return Ok(());
             }
         }
@@ -95,7 +95,7 @@ impl Facts<'_> {
                 least.extend(
                     records
                         .iter()
-                        .filter(|it| last.replace(it.hash()) != Some(it.hash())),
+                        .filter(|record| last.replace(record.hash()) != Some(record.hash())),
                 );
                 take(&tenant, &least).map(|()| true)
             })?;

@@ -59,7 +59,11 @@ pub(crate) fn find(runs: &[Arc<Run>], ids: &mut [LedgerLookup<'_>]) -> Result<()
         };
     for run in runs() {
         let filter = run.filter.read();
-        let may_have = |at: &usize| filter.as_ref().is_none_or(|it| it.may_contain(open[*at].0));
+        let may_have = |at: &usize| {
+            filter
+                .as_ref()
+                .is_none_or(|filter| filter.may_contain(open[*at].0))
+        };
         let unknown = (0..open.len()).filter(|at| open[*at].1.incoming < open[*at].1.stored);
         let (likely, others): (Vec<_>, Vec<_>) = unknown.partition(may_have);
         drop(filter);

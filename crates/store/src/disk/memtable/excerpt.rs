@@ -71,7 +71,11 @@ impl TenantChunks {
     /// Returns the number of the row.
     #[inline]
     pub(super) fn push_record(&mut self, row: &ChunkRow<'_>) -> u32 {
-        if self.records.last().is_none_or(|it| it.len() == CHUNK_ROWS) {
+        if self
+            .records
+            .last()
+            .is_none_or(|chunk| chunk.len() == CHUNK_ROWS)
+        {
             self.records.push(Arc::default());
             self.size.memory_bytes += 2 * OVERHEAD_BYTES;
         }
@@ -82,7 +86,11 @@ impl TenantChunks {
 
     #[inline]
     pub(super) fn push_line(&mut self, row: &ChunkRow<'_>) {
-        if self.lines.last().is_none_or(|it| it.summary.is_some()) {
+        if self
+            .lines
+            .last()
+            .is_none_or(|chunk| chunk.summary.is_some())
+        {
             self.lines.push(LineChunk::default());
             self.size.memory_bytes += OVERHEAD_BYTES;
         }
@@ -142,7 +150,11 @@ impl Excerpt {
     pub(super) fn of<'t>(
         tenants: impl Iterator<Item = (&'t TenantName, &'t TenantChunks)>,
     ) -> Self {
-        Self(tenants.map(|(it, own)| (it.clone(), own.clone())).collect())
+        Self(
+            tenants
+                .map(|(tenant, own)| (tenant.clone(), own.clone()))
+                .collect(),
+        )
     }
 
     /// An excerpt with lines and shapes, but no records.
@@ -156,7 +168,7 @@ impl Excerpt {
         };
         Self(
             tenants
-                .map(|(it, own)| (it.clone(), lines_of(own)))
+                .map(|(tenant, own)| (tenant.clone(), lines_of(own)))
                 .collect(),
         )
     }
@@ -169,7 +181,7 @@ impl Excerpt {
             shapes: Arc::clone(&own.shapes),
             ..TenantChunks::default()
         };
-        let tenants = tenants.map(|(it, own)| (it.clone(), shapes_of(own)));
+        let tenants = tenants.map(|(tenant, own)| (tenant.clone(), shapes_of(own)));
         Self(tenants.collect())
     }
 
@@ -186,14 +198,14 @@ impl Excerpt {
     }
 
     pub(crate) fn get(&self, tenant: &TenantName) -> Option<&TenantChunks> {
-        let found = self.0.binary_search_by(|(it, _)| it.cmp(tenant));
+        let found = self.0.binary_search_by(|(name, _)| name.cmp(tenant));
         found.ok().map(|at| &self.0[at].1)
     }
 
     /// The first tenant after `tenant`, or the very first for `None`.
     pub(crate) fn tenant_after(&self, tenant: Option<&TenantName>) -> Option<&TenantName> {
-        let passed = self.0.partition_point(|(it, _)| Some(it) <= tenant);
-        self.0.get(passed).map(|(it, _)| it)
+        let passed = self.0.partition_point(|(name, _)| Some(name) <= tenant);
+        self.0.get(passed).map(|(name, _)| name)
     }
 
     /// A tenant's chunks of records or of lines, each sorted.
@@ -201,12 +213,16 @@ impl Excerpt {
         let Some(own) = self.get(tenant) else {
             return Vec::new();
         };
-        let lines = own.lines.iter().map(|it| match it.summary {
-            Some(_) => Arc::clone(&it.lines),
-            None => sorted(&it.lines, kind),
+        let lines = own.lines.iter().map(|chunk| match chunk.summary {
+            Some(_) => Arc::clone(&chunk.lines),
+            None => sorted(&chunk.lines, kind),
         });
         match kind {
-            Kind::Record => own.records.iter().map(|it| sorted(it, kind)).collect(),
+            Kind::Record => own
+                .records
+                .iter()
+                .map(|chunk| sorted(chunk, kind))
+                .collect(),
             Kind::Line | Kind::Summary => lines.collect(),
         }
     }

@@ -111,7 +111,7 @@ impl Ledger {
     ) -> impl Iterator<Item = (Quarter, i64)> {
         let of_tenant = self
             .number(tenant)
-            .map(|it| self.totals.range((it, start)..(it, end)));
+            .map(|number| self.totals.range((number, start)..(number, end)));
         of_tenant
             .into_iter()
             .flatten()
@@ -123,7 +123,7 @@ impl Ledger {
         let ids = self
             .ids
             .iter()
-            .map(|(key, it)| (key.tenant(), Row::Id(key.hash(), *it)));
+            .map(|(key, earliest)| (key.tenant(), Row::Id(key.hash(), *earliest)));
         let totals = self
             .totals
             .iter()

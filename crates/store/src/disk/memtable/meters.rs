@@ -96,7 +96,7 @@ impl OfTenant {
     fn push_record(&mut self, row: &ChunkRow<'_>, hasher: &DefaultHashBuilder) {
         let number = self.chunks.push_record(row);
         let records = &self.chunks.records;
-        let rehash = |it: &u32| digest(hasher, record_hash(records, *it));
+        let rehash = |number: &u32| digest(hasher, record_hash(records, *number));
         (self.index).insert_unique(digest(hasher, row.hash), number, rehash);
     }
 
@@ -106,7 +106,7 @@ impl OfTenant {
         digest: u64,
     ) -> impl Iterator<Item = (u32, ChunkRow<'_>)> {
         let numbers = self.index.iter_hash(digest).copied();
-        let rows = numbers.map(|it| (it, record_row(&self.chunks.records, it)));
+        let rows = numbers.map(|number| (number, record_row(&self.chunks.records, number)));
         rows.filter(move |(_, row)| row.hash == hash)
     }
 
@@ -116,7 +116,7 @@ impl OfTenant {
         let rows = self.record_rows(change.hash, digest);
         let superseded = rows.filter(|(_, row)| !change.after.versions.has(&row.version()));
         for number in Vec::from_iter(superseded.map(|(number, _)| number)) {
-            if let Ok(entry) = self.index.find_entry(digest, |it| *it == number) {
+            if let Ok(entry) = self.index.find_entry(digest, |indexed| *indexed == number) {
                 entry.remove();
             }
         }
@@ -208,9 +208,9 @@ impl Meters {
     pub(crate) fn absorb(&mut self, other: &Self) {
         for (tenant, OfTenant { chunks, .. }) in &other.tenants {
             self.update(tenant, |own, hasher, _| {
-                let records = chunks.records.iter().flat_map(|it| it.rows());
+                let records = chunks.records.iter().flat_map(|chunk| chunk.rows());
                 records.for_each(|row| own.push_record(&row, hasher));
-                let lines = chunks.lines.iter().flat_map(|it| it.lines.rows());
+                let lines = chunks.lines.iter().flat_map(|chunk| chunk.lines.rows());
                 lines.for_each(|row| own.chunks.push_line(&row));
             });
         }
@@ -218,7 +218,10 @@ impl Meters {
 
     /// An excerpt of all tenants that `erased` does not hide.
     pub(crate) fn excerpt(&self, erased: &ErasedTenants) -> Excerpt {
-        let shown = self.tenants.iter().filter(|(it, _)| !erased.hides(it));
+        let shown = self
+            .tenants
+            .iter()
+            .filter(|(tenant, _)| !erased.hides(tenant));
         Excerpt::of(shown.map(|(tenant, own)| (tenant, &own.chunks)))
     }
 
@@ -233,7 +236,7 @@ impl Meters {
         let of_spans = spans.iter().flat_map(|span| {
             let from = (Bound::Included(span.start()), Bound::Unbounded);
             let tenants = self.tenants.range::<str, _>(from);
-            tenants.take_while(|(it, _)| span.has(it.as_str()))
+            tenants.take_while(|(tenant, _)| span.has(tenant.as_str()))
         });
         Excerpt::of_shapes(of_spans.map(|(tenant, own)| (tenant, &own.chunks)))
     }
@@ -248,14 +251,14 @@ impl Meters {
         let of_spans = asked.tenants.iter().flat_map(|span| {
             let from = (Bound::Included(asked.start_in(span)), Bound::Unbounded);
             let tenants = self.tenants.range::<str, _>(from);
-            tenants.take_while(|(it, _)| span.has(it.as_str()))
+            tenants.take_while(|(tenant, _)| span.has(tenant.as_str()))
         });
         let (tenants_max, _) = asked.limits();
         let found = of_spans
             .map(|(tenant, own)| (tenant, &own.chunks))
             .filter(|(tenant, chunks)| !erased.hides(tenant) && chunks.has_meter(&asked.meter));
         let found = Vec::from_iter(found.take(tenants_max + 1));
-        let last = found.get(tenants_max).map(|(it, _)| (*it).clone());
+        let last = found.get(tenants_max).map(|(tenant, _)| (*tenant).clone());
         (Excerpt::of_lines(found.into_iter()), last)
     }
 }

@@ -168,7 +168,10 @@ mod tests {
             memtable.read().keys.as_slice().to_vec(),
         );
         add(SLICE + 200, "later");
-        assert_eq!(view.list(|it| range.begins_after(it), range.limit), listed);
+        assert_eq!(
+            view.list(|name| range.begins_after(name), range.limit),
+            listed
+        );
         assert_eq!(view.keys(), keys);
         assert_eq!(view.names(), memtable.read().tenants.names()[..SLICE + 100]);
     }

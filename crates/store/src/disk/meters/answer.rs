@@ -98,7 +98,7 @@ impl Begun {
             ids: self.ids,
             ..Metered::default()
         };
-        if (self.question.tenant()).is_some_and(|it| self.erased.hides(it)) {
+        if (self.question.tenant()).is_some_and(|tenant| self.erased.hides(tenant)) {
             return Ok(found);
         }
         match &self.question {
@@ -149,7 +149,10 @@ impl Begun {
     }
 
     fn shape_rows(&self, meter: Option<&str>) -> Vec<RowBuffer> {
-        self.memory.iter().map(|it| it.shape_rows(meter)).collect()
+        self.memory
+            .iter()
+            .map(|excerpt| excerpt.shape_rows(meter))
+            .collect()
     }
 
     fn add_names(
@@ -163,7 +166,9 @@ impl Begun {
         let (mut shapes, mut count) = (RowMerge::sparse(runs, &memory), 0);
         for span in spans {
             shapes.seek(&[&[Section::Shapes as u8], span.start().as_bytes()].concat())?;
-            while let Some(tenant) = next_tenant(&shapes)?.filter(|it| span.has(it.as_str())) {
+            while let Some(tenant) =
+                next_tenant(&shapes)?.filter(|tenant| span.has(tenant.as_str()))
+            {
                 if count >= METER_NAMES_MAX {
                     to.has_more_names = true;
                     return Ok(());
@@ -193,7 +198,9 @@ impl Begun {
         for span in &asked.tenants {
             let start = asked.start_in(span).as_bytes();
             shapes.seek(&[&[Section::Shapes as u8], start].concat())?;
-            while let Some(tenant) = next_tenant(&shapes)?.filter(|it| span.has(it.as_str())) {
+            while let Some(tenant) =
+                next_tenant(&shapes)?.filter(|tenant| span.has(tenant.as_str()))
+            {
                 work.count(1)?;
                 if tenants.len() > tenants_max
                     || self.horizon.as_ref().is_some_and(|last| tenant > *last)
@@ -204,7 +211,10 @@ impl Begun {
                 shapes.seek(&prefix)?;
                 let has_meter = shapes.within(&prefix).is_some() && !self.erased.hides(&tenant);
                 shapes.seek(&past(Section::Shapes.prefix(&[tenant.as_str()])))?;
-                let after = asked.after.as_ref().filter(|it| it.tenant == tenant);
+                let after = asked
+                    .after
+                    .as_ref()
+                    .filter(|cursor| cursor.tenant == tenant);
                 if has_meter && after.is_none_or(|end| end.group.is_some()) {
                     tenants.push(tenant);
                 }
@@ -230,6 +240,6 @@ fn add_shape(key: &[u8], to: &mut Metered) -> Option<usize> {
         .split_once(char::from(SEPARATOR))?;
     let is_new = !to.names.contains_key(meter);
     let known = to.names.entry(meter.to_owned()).or_default();
-    let names = names_in(names).filter(|it| known.insert((*it).to_owned()));
+    let names = names_in(names).filter(|name| known.insert((*name).to_owned()));
     Some(usize::from(is_new) + names.count())
 }

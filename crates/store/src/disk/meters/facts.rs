@@ -85,15 +85,15 @@ impl<'g> Facts<'g> {
         }
         let mut tenants = Vec::from_iter(tenants.into_values());
         let named = tenants.iter().flat_map(|(_, facts)| facts);
-        let hashes = ItemHash::of_ids(named.map(|it| it.id).filter(|it| !it.is_empty()));
+        let hashes = ItemHash::of_ids(named.map(|fact| fact.id).filter(|id| !id.is_empty()));
         let named = tenants.iter_mut().flat_map(|(_, facts)| facts);
-        for (fact, hash) in named.filter(|it| !it.id.is_empty()).zip(hashes) {
+        for (fact, hash) in named.filter(|fact| !fact.id.is_empty()).zip(hashes) {
             if fact.hash != hash {
                 fact.id = "";
             }
         }
         for (_, facts) in &mut tenants {
-            facts.sort_by_key(|it| number(it.hash));
+            facts.sort_by_key(|fact| number(fact.hash));
         }
         Self(tenants)
     }

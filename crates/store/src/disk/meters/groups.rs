@@ -42,7 +42,7 @@ impl Groups {
             buckets: vec![None; asked.period.buckets()],
             groups: BTreeMap::new(),
             groups_max,
-            after: after.map(|it| it.join("\0")),
+            after: after.map(|dimensions| dimensions.join("\0")),
             has_more: false,
             key: String::new(),
         }

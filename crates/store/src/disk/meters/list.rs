@@ -26,7 +26,9 @@ pub(super) fn page(
     if asked.times_ms.is_empty() {
         return Ok(page);
     }
-    let runs = runs.iter().filter(|it| it.may_have_lines(&asked.times_ms));
+    let runs = runs
+        .iter()
+        .filter(|run| run.may_have_lines(&asked.times_ms));
     let mut merge = ChunkMerge::new(Kind::Line, runs, memory, BLOCKS_AHEAD);
     merge.seek(&asked.tenant, first_key(asked), order)?;
     let (mut examined, mut bytes, mut found) = (0, 0, Vec::new());
@@ -38,7 +40,7 @@ pub(super) fn page(
         if let Some(after) = &asked.after
             && (after.time_ms, after.hash) == (time_ms, hash)
         {
-            found.retain(|it| it.key().compare(after, order).is_gt());
+            found.retain(|entry| entry.key().compare(after, order).is_gt());
         }
         for entry in found.drain(..) {
             let is_full = page.entries.len() >= asked.limit || bytes >= asked.bytes_max;
@@ -65,15 +67,15 @@ pub(super) fn page(
 
 /// Where the page begins: at the cursor, unless that is before the period.
 fn first_key(asked: &ListOf) -> SortKey {
-    let cursor = asked.after.as_ref().map(|it| SortKey {
-        time_ms: it.time_ms,
-        hash: it.hash,
+    let cursor = asked.after.as_ref().map(|after| SortKey {
+        time_ms: after.time_ms,
+        hash: after.hash,
     });
     match asked.order {
         Order::Asc => SortKey::first_at(asked.times_ms.start).max(cursor.unwrap_or(SortKey::MIN)),
         Order::Desc => {
             let last = SortKey::last_at(asked.times_ms.end - 1);
-            cursor.map_or(last, |it| it.min(last))
+            cursor.map_or(last, |cursor| cursor.min(last))
         }
     }
 }

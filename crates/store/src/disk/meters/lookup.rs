@@ -48,11 +48,13 @@ impl<'r> RecordLookup<'r> {
         let fingerprint = Fingerprint::of(name_hash(ids.as_str(), STORED_SEEDS), &hash);
         for reader in &mut self.0 {
             let filter = reader.run.filter.read();
-            let may_have = filter.as_ref().is_none_or(|it| it.may_contain(fingerprint));
+            let may_have = filter
+                .as_ref()
+                .is_none_or(|filter| filter.may_contain(fingerprint));
             drop(filter);
             if may_have {
                 let chunk = reader.seek(tenant, SortKey { time_ms: 0, hash })?;
-                let rows = chunk.iter().flat_map(|it| it.rows_of(hash));
+                let rows = chunk.iter().flat_map(|chunk| chunk.rows_of(hash));
                 rows.for_each(|row| record.add_row(&row));
             }
         }

@@ -111,7 +111,10 @@ impl<'r> ChunkMerge<'r> {
         &mut self,
         tenant: Option<&TenantName>,
     ) -> Result<Option<TenantName>, StoreError> {
-        let in_memory = self.memory.iter().filter_map(|it| it.tenant_after(tenant));
+        let in_memory = self
+            .memory
+            .iter()
+            .filter_map(|excerpt| excerpt.tenant_after(tenant));
         let mut first = in_memory.min().cloned();
         for reader in &mut self.readers {
             first = first.into_iter().chain(reader.tenant_after(tenant)?).min();
@@ -131,7 +134,11 @@ impl<'r> ChunkMerge<'r> {
         self.cursors.clear();
         self.heap.clear();
         let kind = self.kind;
-        for chunk in self.memory.iter().flat_map(|it| it.sorted(tenant, kind)) {
+        for chunk in self
+            .memory
+            .iter()
+            .flat_map(|excerpt| excerpt.sorted(tenant, kind))
+        {
             self.add_cursor(chunk, None, key);
         }
         for reader in 0..self.readers.len() {

@@ -57,7 +57,7 @@ impl Records {
             Ok(records) => {
                 let groups = records
                     .iter()
-                    .map(|it| it.record.groups(&it.tenant, it.hash));
+                    .map(|found| found.record.groups(&found.tenant, found.hash));
                 Vec::from_iter(groups.flatten().map(Ok))
             }
             Err(error) => vec![Err(error)],
@@ -70,7 +70,7 @@ impl Records {
             self.memory.iter_mut().for_each(Excerpt::sort_records);
         }
         let mut merge = ChunkMerge::new(Kind::Record, &self.runs, &self.memory, BLOCKS_AHEAD);
-        let first_of = |tenant: Option<TenantName>| tenant.map(|it| (it, SortKey::MIN));
+        let first_of = |tenant: Option<TenantName>| tenant.map(|tenant| (tenant, SortKey::MIN));
         let mut next = match self.next.take() {
             Some(next) => Some(next),
             None => first_of(merge.tenant_after(None)?),

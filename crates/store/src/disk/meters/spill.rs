@@ -64,7 +64,8 @@ impl Spill {
         }
         let number = (config.take_number)()?;
         let writer = RunWriter::create(Arc::clone(config.files), number, RunFilter::new(0));
-        let written = writer.and_then(|mut it| part.write(&mut it).and_then(|()| it.finish()));
+        let written =
+            writer.and_then(|mut writer| part.write(&mut writer).and_then(|()| writer.finish()));
         if written.as_ref().is_err_and(StoreError::is_full) {
             config.files.remove_if_there(&run::name(number))?;
         }

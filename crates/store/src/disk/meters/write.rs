@@ -62,7 +62,7 @@ impl Inputs<'_> {
         unmatched: &mut i64,
         count_row: &mut impl FnMut() -> Result<bool, StoreError>,
     ) -> Result<bool, StoreError> {
-        let memory = Vec::from_iter(self.memory.iter().map(|it| it.shape_rows(None)));
+        let memory = Vec::from_iter(self.memory.iter().map(|excerpt| excerpt.shape_rows(None)));
         let mut shapes = RowMerge::from(&Section::Shapes.prefix(&[]), self.runs, &memory)?;
         while let Some((key, value)) = shapes.row() {
             if !(self.erased).contains(&String::from_utf8_lossy(tenant_of(key))) {

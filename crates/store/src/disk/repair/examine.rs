@@ -305,7 +305,7 @@ fn is_in_place(
 fn describe_lost(run: &Run, number: u64) -> String {
     let group = |block| run.index.begin(block).map(|(group, _)| group);
     let keys = run.index.keys_of(number);
-    let kind = match [number, number + 1].map(|it| group(it).map(GroupName::kind)) {
+    let kind = match [number, number + 1].map(|block| group(block).map(GroupName::kind)) {
         [None | Some(GroupKind::Ids), _] => "items",
         [Some(GroupKind::Sightings), Some(GroupKind::Sightings)] => "events",
         [Some(GroupKind::Voids), Some(GroupKind::Voids)] => "voids",

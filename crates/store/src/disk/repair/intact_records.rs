@@ -23,7 +23,9 @@ use headcount_model::{ITEM_HASH_BYTES, TenantName};
 /// Whether all records of a run can be read.
 pub(super) fn has_all(files: &Arc<dyn Files>, entry: &RunEntry) -> bool {
     let run = Run::open(Arc::clone(files), entry.number, entry.keys);
-    run.is_ok_and(|run| Records::new(vec![Arc::new(run)], Vec::new()).all(|it| it.is_ok()))
+    run.is_ok_and(|run| {
+        Records::new(vec![Arc::new(run)], Vec::new()).all(|records| records.is_ok())
+    })
 }
 
 /// Joins the pieces of a chunk of records, or of a record of release 0.4.
@@ -90,7 +92,9 @@ pub(super) fn copy(from: &dyn Files, run: u64, output: &mut RunWriter) -> Result
             if let Some((before, _)) = last.filter(|(before, _)| *before != tenant) {
                 writer.end_tenant(&before)?;
             }
-            chunk.rows().try_for_each(|it| writer.push(&tenant, &it))?;
+            chunk
+                .rows()
+                .try_for_each(|row| writer.push(&tenant, &row))?;
             last = key(chunk.len() - 1);
         }
     }

@@ -88,11 +88,11 @@ pub fn is_ledger_right(reader: &DiskReader) -> Result<bool, StoreError> {
         let (committed, version) = (shared.committed.read(), shared.version());
         version
             .memtables()
-            .for_each(|it| recent.absorb(&it.read().ledger));
+            .for_each(|memtable| recent.absorb(&memtable.read().ledger));
         let views = Vec::from_iter(version.memtables().map(MemtableView::of));
         let meters = version
             .memtables()
-            .map(|it| it.read().meters.excerpt(committed.erased()));
+            .map(|memtable| memtable.read().meters.excerpt(committed.erased()));
         let meters = Vec::from_iter(meters);
         (version, views, meters, Arc::clone(committed.erased()))
     };
@@ -110,7 +110,9 @@ pub fn is_ledger_right(reader: &DiskReader) -> Result<bool, StoreError> {
         let (tenant, row) = Row::decode(key, value).ok_or_else(|| merged.bad_row())?;
         let tenant = &*String::from_utf8_lossy(tenant);
         let later = match row {
-            Row::Id(hash, _) => recent.take(tenant, &hash).map(|it| Row::Id(hash, it)),
+            Row::Id(hash, _) => recent
+                .take(tenant, &hash)
+                .map(|earliest| Row::Id(hash, earliest)),
             Row::Total(..) => None,
         };
         if !erased.contains(tenant) {

@@ -42,7 +42,10 @@ pub(super) fn are_meters_right(
     take_off_shapes(runs, &memory, erased, &mut balance)?;
     take_off_lines(runs, &memory, erased, &mut balance)?;
     for records in Records::new(runs.to_vec(), memory) {
-        for found in records?.iter().filter(|it| !erased.hides(&it.tenant)) {
+        for found in records?
+            .iter()
+            .filter(|record| !erased.hides(&record.tenant))
+        {
             for entry in found.record.versions.entries() {
                 for meter in entry.meters() {
                     let names = entry.parts().names;
@@ -66,7 +69,7 @@ fn take_off_shapes(
     erased: &ErasedTenants,
     balance: &mut Balance,
 ) -> Result<(), StoreError> {
-    let memory = Vec::from_iter(memory.iter().map(|it| it.shape_rows(None)));
+    let memory = Vec::from_iter(memory.iter().map(|excerpt| excerpt.shape_rows(None)));
     let mut shapes = RowMerge::from(&Section::Shapes.prefix(&[]), runs, &memory)?;
     while let Some((key, value)) = shapes.row() {
         if !erased.contains(&String::from_utf8_lossy(tenant_of(key))) {

@@ -63,7 +63,7 @@ pub fn count_orphans(reader: &DiskReader) -> Result<u64, StoreError> {
         items, readings, ..
     } = reader.snapshot()?;
     // Ids sort after all other kinds.
-    let groups = items.take_while(|it| !it.as_ref().is_ok_and(|it| it.tenant.is_ids()));
+    let groups = items.take_while(|read| !read.as_ref().is_ok_and(|group| group.tenant.is_ids()));
     // Take the version after the snapshot, so that it has all ids of the snapshot's commit.
     let version = reader.shared.version();
     let is_in_memory = |tenant: &GroupName, hash: &ItemHash| {

@@ -53,14 +53,14 @@ impl Unfinished<'_> {
         };
         let mut hashes = Vec::new();
         // Ids sort after all other kinds.
-        while let Some(group) = in_runs.next(&mut hashes)?.filter(|it| !it.is_ids()) {
+        while let Some(group) = in_runs.next(&mut hashes)?.filter(|group| !group.is_ids()) {
             need(group, &hashes)?;
         }
-        for (group, hashes) in journaled.iter().filter(|(it, _)| !it.is_ids()) {
+        for (group, hashes) in journaled.iter().filter(|(group, _)| !group.is_ids()) {
             need(group, hashes)?;
         }
         for group in readings {
-            group.and_then(|it| need(&it.tenant, &it.hashes))?;
+            group.and_then(|group| need(&group.tenant, &group.hashes))?;
         }
         self.write_missing(&mut needed, copied)?;
         Ok(self.committed.totals.ids - ids)

@@ -162,12 +162,16 @@ fn salvage_runs(
         && !manifest
             .runs
             .iter()
-            .all(|it| intact_records::has_all(from, it));
+            .all(|entry| intact_records::has_all(from, entry));
     // Totals and lines are not copied: with some of them lost, the remaining signed rows would
     // revive or negate amounts. Recovery rebuilds them from what is left.
     (manifest.derived, manifest.lines_derived) = (None, None);
     let has_taken_back = manifest.has_deletions;
-    manifest.runs = copies.runs.iter().map(|it| RunEntry::from(&**it)).collect();
+    manifest.runs = copies
+        .runs
+        .iter()
+        .map(|run| RunEntry::from(&**run))
+        .collect();
     let position_lost = finish(&**from, &**to, manifest, committed, &journaled.position)?;
     Ok(Salvaged {
         items_lost: loss.items,
@@ -231,7 +235,9 @@ struct Copies {
 
 impl Copies {
     fn new(mut journaled: BTreeMap<GroupName, Vec<ItemHash>>, manifest: &Manifest) -> Self {
-        journaled.values_mut().for_each(|it| it.sort_unstable());
+        journaled
+            .values_mut()
+            .for_each(|hashes| hashes.sort_unstable());
         Self {
             journaled,
             runs: Vec::new(),

@@ -107,7 +107,7 @@ impl<'r, D: Decoder> ChunkReader<'r, D> {
 
     /// The tenant's chunk after the current chunk.
     pub(crate) fn next(&mut self) -> Result<Option<Arc<D::Output>>, StoreError> {
-        let Some(last) = self.present.as_ref().and_then(|(_, it)| it.last) else {
+        let Some(last) = self.present.as_ref().and_then(|(_, bounds)| bounds.last) else {
             return Ok(None);
         };
         let mut key = self.row_key(last);
@@ -117,11 +117,11 @@ impl<'r, D: Decoder> ChunkReader<'r, D> {
 
     /// The tenant's chunk before the current chunk.
     pub(crate) fn previous(&mut self) -> Result<Option<Arc<D::Output>>, StoreError> {
-        let Some(key) = self.present.as_ref().and_then(|(_, it)| it.after) else {
+        let Some(key) = self.present.as_ref().and_then(|(_, bounds)| bounds.after) else {
             return Ok(None);
         };
         let chunk = self.load(self.row_key(key))?;
-        if self.present.as_ref().and_then(|(_, it)| it.last) == Some(key) {
+        if self.present.as_ref().and_then(|(_, bounds)| bounds.last) == Some(key) {
             Ok(chunk)
         } else {
             Err(self.rows.bad_row())

@@ -90,7 +90,7 @@ impl StoredChunk {
         }
         let mut content = Vec::with_capacity(chunk.chunk.content_bytes() + 64);
         content.push(bounds.after.is_some().into());
-        bounds.after.inspect(|it| put_sort_key(&mut content, *it));
+        bounds.after.inspect(|key| put_sort_key(&mut content, *key));
         encoder.encode(chunk, kind, &mut content);
         let mut value = Vec::with_capacity(content.len() + size_of::<u32>());
         put_varint(&mut value, content.len() as u64);

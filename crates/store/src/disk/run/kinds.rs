@@ -32,7 +32,10 @@ impl Run {
     /// The counts by kind of the run's keys that `erased` hides.
     pub(crate) fn hidden(&self, erased: &ErasedTenants) -> Result<KeyTotals, StoreError> {
         let mut hidden = KeyTotals::default();
-        for &kind in GroupKind::ALL.iter().filter(|it| **it != GroupKind::Mark) {
+        for &kind in GroupKind::ALL
+            .iter()
+            .filter(|kind| **kind != GroupKind::Mark)
+        {
             // Tenants ascend, so the next one is often in the same block.
             let mut loaded = LoadedBlock::default();
             for tenant in erased.iter() {

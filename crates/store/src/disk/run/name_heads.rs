@@ -68,7 +68,9 @@ impl NameHeads {
             };
         }
         narrow(searches, &self.heads, |head, search| *head <= search.head);
-        let last_names = searches.iter().map(|it| it.range.end.wrapping_sub(1));
+        let last_names = searches
+            .iter()
+            .map(|search| search.range.end.wrapping_sub(1));
         let last_names = last_names.filter_map(|at| names.get(at));
         // Prefetch the names, so that their cache misses overlap.
         std::hint::black_box(last_names.map(|name| name.as_str().len()).sum::<usize>());
@@ -122,7 +124,8 @@ pub(crate) mod tests {
             let names = Vec::from_iter(names);
             let heads = NameHeads::of(&names);
             let wanted = names.iter().chain([&wanted]);
-            let mut searches = Vec::from_iter(wanted.map(|it| Search::new(it, ItemHash([0; _]))));
+            let mut searches =
+                Vec::from_iter(wanted.map(|name| Search::new(name, ItemHash([0; _]))));
             heads.search(&names, &mut searches);
             for search in searches {
                 let expected = names.partition_point(|name| name <= search.tenant);

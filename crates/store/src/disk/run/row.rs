@@ -153,12 +153,13 @@ pub(crate) mod tests {
     pub(crate) fn row() -> impl Strategy<Value = Row> {
         let quarter = || {
             let number = prop_oneof![0..600_u32, 0..=Quarter::LAST.number()];
-            number.prop_map(|it| Quarter::new(it).expect("valid"))
+            number.prop_map(|number| Quarter::new(number).expect("valid"))
         };
         let earliest = prop_oneof![Just(Earliest::VOID), quarter().prop_map(Earliest::at)];
-        let ids = prop_oneof![1..200_i64, any::<i64>().prop_map(|it| it | 1)];
+        let ids = prop_oneof![1..200_i64, any::<i64>().prop_map(|ids| ids | 1)];
         prop_oneof![
-            (any::<[u8; 12]>(), earliest).prop_map(|(hash, it)| Row::Id(ItemHash(hash), it)),
+            (any::<[u8; 12]>(), earliest)
+                .prop_map(|(hash, earliest)| Row::Id(ItemHash(hash), earliest)),
             (quarter(), ids).prop_map(|(at, ids)| Row::Total(at, ids)),
         ]
     }

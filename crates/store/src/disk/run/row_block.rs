@@ -121,7 +121,10 @@ impl RowCursor {
     /// Moves before the first row of a block.
     pub(crate) fn rewind(&mut self, block: &[u8]) {
         let rows = block.get(ROWS_AT..).and_then(<[u8]>::first_chunk);
-        (self.at, self.left) = (HEAD_BYTES, rows.map_or(0, |it| u16::from_le_bytes(*it)));
+        (self.at, self.left) = (
+            HEAD_BYTES,
+            rows.map_or(0, |bytes| u16::from_le_bytes(*bytes)),
+        );
         self.key.clear();
         self.value.clear();
     }
@@ -138,7 +141,7 @@ impl RowCursor {
             0 => {
                 for part in [&mut self.key, &mut self.value] {
                     let shared = usize::try_from(cursor.varint()?).ok();
-                    part.truncate(shared.filter(|it| *it <= part.len())?);
+                    part.truncate(shared.filter(|shared| *shared <= part.len())?);
                     let bytes = usize::try_from(cursor.varint()?).ok()?;
                     part.extend_from_slice(cursor.take(bytes)?);
                 }

@@ -108,7 +108,7 @@ impl RowIndex {
         out.extend(
             [first, last]
                 .iter()
-                .flat_map(|it| it.number().to_le_bytes()),
+                .flat_map(|quarter| quarter.number().to_le_bytes()),
         );
         let mut before = None;
         for begin in &self.begins {
@@ -135,7 +135,7 @@ impl RowIndex {
         while cursor.remaining() > 0 {
             let mut part = || cursor.u16().and_then(|bytes| cursor.take(bytes.into()));
             let begin = (
-                part().map(|it| if it.is_empty() { before.0 } else { it })?,
+                part().map(|bytes| if bytes.is_empty() { before.0 } else { bytes })?,
                 part()?,
             );
             (before < begin).then_some(())?;

@@ -87,7 +87,7 @@ impl Source<'_> {
         match self {
             Self::Run(reader) => return reader.seek(key),
             Self::Memory(all, at) => {
-                *at += all.rows[*at..].partition_point(|it| all.bytes[it.0.clone()] < *key);
+                *at += all.rows[*at..].partition_point(|row| all.bytes[row.0.clone()] < *key);
             }
         }
         Ok(())
@@ -136,7 +136,7 @@ impl<'r> RowMerge<'r> {
         let runs = runs.map(|run| Source::Run(RowReader::new(run, blocks_ahead)));
         Self {
             sources: runs
-                .chain(memory.iter().map(|it| Source::Memory(it, 0)))
+                .chain(memory.iter().map(|rows| Source::Memory(rows, 0)))
                 .collect(),
             order: Vec::new(),
             key: Vec::new(),
@@ -151,7 +151,9 @@ impl<'r> RowMerge<'r> {
         if self.has_row && *self.key >= *key {
             return Ok(());
         }
-        self.sources.iter_mut().try_for_each(|it| it.seek(key))?;
+        self.sources
+            .iter_mut()
+            .try_for_each(|source| source.seek(key))?;
         let key_of = |at: &usize| self.sources[*at].key();
         self.order.clear();
         let live = (0..self.sources.len()).filter(|at| key_of(at).is_some());

@@ -144,11 +144,11 @@ impl Run {
         let (mut reader, mut hidden) = (RowReader::new(self, 1), None);
         let sections = [Vec::new()]
             .into_iter()
-            .chain(Section::ALL.map(|it| it.prefix(&[])));
+            .chain(Section::ALL.map(|section| section.prefix(&[])));
         let prefixes = sections.flat_map(|section| {
-            erased
-                .iter()
-                .map(move |it| [&section[..], it.as_str().as_bytes(), &[SEPARATOR]].concat())
+            erased.iter().map(move |tenant| {
+                [&section[..], tenant.as_str().as_bytes(), &[SEPARATOR]].concat()
+            })
         });
         for prefix in prefixes.take_while(|_| self.has_rows()) {
             reader.seek(&prefix)?;
@@ -205,11 +205,13 @@ mod tests {
                 let mut writer = writer.expect("created");
                 for (key, row) in part {
                     writer.push_row(split(key).0, *row).expect("written");
-                    all.entry(key.clone()).and_modify(|it| *it = it.combined(*row)).or_insert(*row);
+                    all.entry(key.clone())
+                        .and_modify(|sum| *sum = sum.combined(*row))
+                        .or_insert(*row);
                 }
                 writer.finish().expect("written");
                 let run = Run::open(Arc::clone(&files), number, 0).expect("opened");
-                let mut keys = Vec::from_iter(sought.iter().map(|it| it.as_bytes()));
+                let mut keys = Vec::from_iter(sought.iter().map(|key| key.as_bytes()));
                 keys.extend(part.keys().step_by(37).map(Vec::as_slice));
                 keys.sort_unstable();
                 let mut reader = RowReader::new(&run, 1);

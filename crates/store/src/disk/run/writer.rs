@@ -171,7 +171,7 @@ impl RunWriter {
         if row::is_blank(value) {
             return Ok(());
         }
-        row::quarter_of(key).inspect(|it| self.add_time(*it));
+        row::quarter_of(key).inspect(|quarter| self.add_time(*quarter));
         self.push_piece(key, value)
     }
 

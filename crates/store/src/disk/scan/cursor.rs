@@ -36,7 +36,7 @@ fn may_have(run: &Run, block: u64, Slice(slice): &Slice) -> bool {
         return begins_before_end && ends_after_start;
     }
     // Between adjacent quarter-hours there is no other group.
-    let [one, next] = [name, next].map(|it| split_sightings(it.as_str().as_bytes()));
+    let [one, next] = [name, next].map(|group| split_sightings(group.as_str().as_bytes()));
     let is_adjacent = one.zip(next).is_some_and(|((tenant, one), (same, next))| {
         one.number() + 1 == next.number() && tenant == same
     });

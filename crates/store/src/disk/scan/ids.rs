@@ -108,7 +108,7 @@ impl Ids {
 /// For each record, whether it is the first record of an id seen before the period.
 fn find(older: &mut [Older<'_>], records: &[Record]) -> Result<Vec<bool>, StoreError> {
     let mut is_older = vec![false; records.len()];
-    let end = records.last().map_or(0, |it| number(it.hash()) + 1);
+    let end = records.last().map_or(0, |record| number(record.hash()) + 1);
     for of_run in older {
         let mut at = 0;
         of_run.until(end, |hash| {

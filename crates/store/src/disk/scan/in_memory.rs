@@ -38,7 +38,12 @@ pub(super) struct InMemory {
 impl InMemory {
     pub(super) fn new(view: MemtableView, asked: &UsageOf) -> Self {
         let read = asked.period.quarters();
-        let names = Vec::from_iter(asked.tenants.iter().map(|it| it.as_str().as_bytes()));
+        let names = Vec::from_iter(
+            asked
+                .tenants
+                .iter()
+                .map(|tenant| tenant.as_str().as_bytes()),
+        );
         let place = |tenant: &[u8]| {
             // For a page of tenants, this range check skips the search for nearly all names.
             (*names.first()?..=*names.last()?)

@@ -165,16 +165,18 @@ impl Plan {
             erased,
             reopenings,
         } = source;
-        let memtables = memtables.into_iter().map(|it| InMemory::new(it, &asked));
+        let memtables = memtables
+            .into_iter()
+            .map(|view| InMemory::new(view, &asked));
         let mut plan = Self {
             sizes,
             scratch,
             runs: runs
                 .iter()
-                .filter(|it| it.first_kind() != GroupKind::Ids)
+                .filter(|run| run.first_kind() != GroupKind::Ids)
                 .cloned()
                 .collect(),
-            runs_with_rows: runs.iter().filter(|it| it.has_rows()).cloned().collect(),
+            runs_with_rows: runs.iter().filter(|run| run.has_rows()).cloned().collect(),
             memtables: memtables.collect(),
             extents: Vec::new(),
             known: vec![Usage::none_in(&asked.period, asked.shape); asked.tenants.len()],
@@ -221,7 +223,7 @@ impl Plan {
     /// About how many sightings and rows the jobs read.
     pub(crate) fn sightings(&self) -> u64 {
         let extents = self.extents.iter().flatten();
-        extents.map(|it| it.sightings + it.rows).sum()
+        extents.map(|extent| extent.sightings + extent.rows).sum()
     }
 
     /// The groups of a tenant that are read.
@@ -296,7 +298,7 @@ impl Plan {
         let mut ids = self
             .memtables
             .iter()
-            .map(|it| it.view.count_max(tenant))
+            .map(|memtable| memtable.view.count_max(tenant))
             .sum();
         for index in runs.iter().map(|run| &run.index) {
             let Some(last) = index.block_of(tenant, &LAST_HASH) else {

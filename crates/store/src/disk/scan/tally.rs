@@ -56,15 +56,20 @@ impl Tally {
     /// Counts sightings in the bucket `now`. The loops are branchless, to avoid mispredictions.
     #[inline]
     pub(super) fn add(&mut self, now: u16, sightings: &[Before]) {
-        let last_before = |end: u16| sightings.iter().filter(|it| it.last < end).count() as u64;
+        let last_before = |end: u16| {
+            sightings
+                .iter()
+                .filter(|sighting| sighting.last < end)
+                .count() as u64
+        };
         let (at, window) = (usize::from(now), self.shape.window());
         if at >= window {
             self.total += last_before(window as u16);
         }
         if self.shape == Shape::Cohorts {
             let cohorts = &mut self.cells[at * (self.buckets + 1)..];
-            for it in sightings {
-                cohorts[usize::from(it.first.min(now))] += u64::from(it.last < now);
+            for sighting in sightings {
+                cohorts[usize::from(sighting.first.min(now))] += u64::from(sighting.last < now);
             }
             return;
         }
@@ -75,9 +80,9 @@ impl Tally {
         if self.shape == Shape::Plain {
             return add(at, seen);
         }
-        for it in sightings {
-            let first = usize::from(it.last.min(now)) + window;
-            add(first.max(at), u64::from(it.last < now));
+        for sighting in sightings {
+            let first = usize::from(sighting.last.min(now)) + window;
+            add(first.max(at), u64::from(sighting.last < now));
         }
     }
 

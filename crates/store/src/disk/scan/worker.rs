@@ -185,7 +185,9 @@ impl<'w> Worker<'w> {
         loop {
             let mut next = copies.first().map(|(cell, _)| usize::from(cell.passed));
             for (cursor, run) in self.cursors.iter_mut().zip(runs) {
-                let passed = cursor.peek(run, &wanted)?.map(|it| asked.period.passed(it));
+                let passed = cursor
+                    .peek(run, &wanted)?
+                    .map(|quarter| asked.period.passed(quarter));
                 next = next.into_iter().chain(passed).min();
             }
             let Some(passed) = next else {

@@ -14,9 +14,9 @@ use headcount_model::ITEM_HASH_BYTES;
 
 /// The numbers of the table of limits in a text.
 fn numbers_of_table(text: &str) -> Vec<u64> {
-    let rows = text.lines().skip_while(|it| !it.contains("| limit of"));
-    let rows = rows.take_while(|it| it.contains('|'));
-    let words = rows.flat_map(|row| row.split(|it: char| !it.is_ascii_digit()));
+    let rows = text.lines().skip_while(|line| !line.contains("| limit of"));
+    let rows = rows.take_while(|line| line.contains('|'));
+    let words = rows.flat_map(|row| row.split(|character: char| !character.is_ascii_digit()));
     words.filter_map(|word| word.parse().ok()).collect()
 }
 

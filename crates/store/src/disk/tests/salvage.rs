@@ -20,7 +20,7 @@ use crate::{Store, StoreReader};
 /// The files of a salvaged store, before its first opening.
 pub(super) fn salvaged_files(from: &SimFiles) -> SimFiles {
     let (manifest, made) = (Manifest::read(from).expect("intact"), SimFiles::new());
-    let [from, to] = [from, &made].map(|it| Arc::new(it.clone()) as Arc<dyn Files>);
+    let [from, to] = [from, &made].map(|files| Arc::new(files.clone()) as Arc<dyn Files>);
     salvage_files(&from, manifest, &to, &options()).expect("salvaged");
     made
 }

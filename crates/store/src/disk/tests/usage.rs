@@ -98,7 +98,7 @@ impl Model {
         let count = |from: u32, to: u32| {
             let counts = |times: &&BTreeSet<u32>| match measure {
                 Measure::Distinct => times.range(from..to).next().is_some(),
-                Measure::New => times.first().is_some_and(|it| (from..to).contains(it)),
+                Measure::New => times.first().is_some_and(|time| (from..to).contains(time)),
             };
             self.0[at].values().filter(counts).count() as u64
         };
@@ -112,7 +112,7 @@ impl Model {
             total: count(from, to),
             buckets: boundaries
                 .windows(2)
-                .map(|it| count(it[0], it[1]))
+                .map(|bounds| count(bounds[0], bounds[1]))
                 .collect(),
             sightings: sightings as u64,
         }
@@ -126,17 +126,18 @@ impl Model {
                 let counts = |times: &&BTreeSet<u32>| {
                     times
                         .first()
-                        .is_some_and(|it| (new[0]..new[1]).contains(it))
+                        .is_some_and(|time| (new[0]..new[1]).contains(time))
                         && times.range(seen[0]..seen[1]).next().is_some()
                 };
                 self.0[at].values().filter(counts).count() as u64
             };
             let cohorts = (0..boundaries.len()).map(|first| &boundaries[first..]);
-            let each = cohorts.flat_map(|it| it.windows(2).map(|seen| active(it, seen)));
+            let each =
+                cohorts.flat_map(|cohort| cohort.windows(2).map(|seen| active(cohort, seen)));
             (of(boundaries, Measure::New), each.collect())
         } else {
             let windows = boundaries.windows(shape.window() + 1);
-            let each = windows.map(|it| of(it, Measure::Distinct));
+            let each = windows.map(|window| of(window, Measure::Distinct));
             let own = &boundaries[shape.window() - 1..];
             (of(own, Measure::Distinct), each.collect())
         };

@@ -84,7 +84,11 @@ async fn long_scans_take_turns_are_limited_and_end_with_their_query() {
         async move { counter.read(&query, &ReadRequirement::default()).await }.boxed()
     };
     let mut admitted = Vec::from_iter((0..LONG_SCANS_MAX).map(|_| scan(Measure::Distinct)));
-    assert!(admitted.iter_mut().all(|it| it.now_or_never().is_none()));
+    assert!(
+        admitted
+            .iter_mut()
+            .all(|scan| scan.now_or_never().is_none())
+    );
     assert_eq!(
         (told.recv().await, told.recv().await),
         (Some(true), Some(true))

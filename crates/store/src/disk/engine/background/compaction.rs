@@ -309,7 +309,7 @@ impl<'m> Merge<'m> {
             next.runs.retain(|run| !is_input(run.number));
             next.runs.extend(output.map(Arc::new));
         };
-        match self.reopened.filter(|it| !it.is_empty()) {
+        match self.reopened.filter(|reopened| !reopened.is_empty()) {
             Some(reopened) => show_reopened(shared, reopened, self.marks, replace),
             None => shared.change_version(replace),
         }

@@ -74,7 +74,10 @@ fn rewrite_next(shared: &Shared, reopening: &ErasedTenants) -> Result<bool, Stor
     let mut with_marks = Vec::new();
     for run in runs {
         let marked = kinds::marked(std::slice::from_ref(&run))?;
-        if reopening.iter().any(|it| marked.contains(it.as_str())) {
+        if reopening
+            .iter()
+            .any(|tenant| marked.contains(tenant.as_str()))
+        {
             with_marks.push(run);
         }
     }

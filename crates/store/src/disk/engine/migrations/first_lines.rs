@@ -35,8 +35,9 @@ const ACTION: &str = "convert the readings in";
 /// Whether any run has readings to convert. Readings in the journal alone convert quickly.
 pub(crate) fn is_due(files: &Arc<dyn Files>, manifest: &Manifest) -> bool {
     let has_readings =
-        |it: &RunEntry| Run::open(Arc::clone(files), it.number, it.keys)?.has_readings();
-    manifest.may_lack_lines() && (manifest.runs.iter()).any(|it| has_readings(it).unwrap_or(false))
+        |entry: &RunEntry| Run::open(Arc::clone(files), entry.number, entry.keys)?.has_readings();
+    manifest.may_lack_lines()
+        && (manifest.runs.iter()).any(|entry| has_readings(entry).unwrap_or(false))
 }
 
 /// The runs that must be copied without their readings; `None` if there is nothing to convert.
@@ -49,8 +50,8 @@ fn former_runs(store: &Recovered) -> Result<Option<Vec<Arc<Run>>>, StoreError> {
         former.extend(run.has_readings()?.then(|| Arc::clone(run)));
     }
     let mut memtables = store.version.memtables();
-    let has_more =
-        store.committed.reading_ids() > 0 || memtables.any(|it| !it.read().meters.is_empty());
+    let has_more = store.committed.reading_ids() > 0
+        || memtables.any(|memtable| !memtable.read().meters.is_empty());
     Ok((has_more || !former.is_empty()).then_some(former))
 }
 
@@ -66,7 +67,7 @@ pub(crate) fn needed_bytes(store: &Recovered) -> Result<u64, StoreError> {
     let in_memory = store
         .version
         .memtables()
-        .map(|it| it.read().meters.run_bytes() as u64);
+        .map(|memtable| memtable.read().meters.run_bytes() as u64);
     let in_memory = 2 * in_memory.sum::<u64>() + FLUSH_BYTES;
     let former = former_runs(store)?;
     Ok(former.map_or(0, |runs| runs.iter().map(of_run).sum::<u64>() + in_memory))
@@ -103,7 +104,7 @@ pub(crate) fn derive(
             lines_derived: Some(commit),
             has_extended,
             next_number: next_number.get(),
-            runs: runs.iter().map(|it| RunEntry::from(&**it)).collect(),
+            runs: runs.iter().map(|run| RunEntry::from(&**run)).collect(),
             ..store.manifest.clone()
         };
         // Writing may have taken long, so check the directory lock again.
@@ -153,7 +154,7 @@ fn write_runs(
         written.push(writer.finish()?);
     }
     let mut runs = store.version.runs.clone();
-    runs.retain(|run| !former.iter().any(|it| it.number == run.number));
+    runs.retain(|run| !former.iter().any(|replaced| replaced.number == run.number));
     for run in written {
         if run.keys > 0 || run.has_rows() {
             runs.push(Arc::new(run))
@@ -170,7 +171,10 @@ fn derive_lines(config: &SpillConfig<'_>, store: &Recovered) -> Result<(Spill, b
     let (mut spill, mut has_extended) = (Spill::default(), false);
     let (mut read, mut told) = (0, Instant::now());
     for records in store.version.records(erased) {
-        for found in records?.into_iter().filter(|it| !erased.hides(&it.tenant)) {
+        for found in records?
+            .into_iter()
+            .filter(|record| !erased.hides(&record.tenant))
+        {
             read += 1;
             has_extended = has_extended || found.record.is_extended();
             spill.memory.apply(&Change {

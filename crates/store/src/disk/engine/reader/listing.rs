@@ -114,11 +114,15 @@ impl ListedCommit {
         };
         let limit = page.len().max(GROUPS_AT_ONCE_MIN);
         loop {
-            let mut voids = self.groups(|it| it < from.as_str(), |it| *it <= last, limit + 1)?;
+            let mut voids = self.groups(
+                |name| name < from.as_str(),
+                |group| *group <= last,
+                limit + 1,
+            )?;
             let next = voids.drain(limit.min(voids.len())..).next();
             for (name, voids) in voids {
                 let tenant = name.tenant().as_str();
-                if let Ok(at) = page.binary_search_by(|(it, _)| it.as_str().cmp(tenant)) {
+                if let Ok(at) = page.binary_search_by(|(listed, _)| listed.as_str().cmp(tenant)) {
                     take_off(&mut page[at].1, &voids);
                 }
             }

@@ -26,7 +26,7 @@ impl Shared {
         version
             .frozen
             .iter()
-            .for_each(|it| begun.add(&it.read().meters));
+            .for_each(|frozen| begun.add(&frozen.read().meters));
         // Another thread would make a simulation depend on its timing.
         let has_threads = self.background == Background::Threads;
         begun.threads = if has_threads {

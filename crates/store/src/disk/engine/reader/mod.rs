@@ -242,7 +242,8 @@ impl StoreReader for DiskReader {
         };
         let failing = Arc::clone(&shared);
         let readings = records.into_groups();
-        let readings = readings.map(move |it| it.inspect_err(|error| failing.fail(error.clone())));
+        let readings =
+            readings.map(move |read| read.inspect_err(|error| failing.fail(error.clone())));
         let counts = move || {
             let frozen = version
                 .frozen
@@ -312,7 +313,7 @@ impl StoreReader for DiskReader {
         let (mut growth, committed) = (sample.fastest(limit, Instant::now()), self.committed());
         growth
             .tenants
-            .retain(|it| !committed.erased().hides(&it.tenant));
+            .retain(|growing| !committed.erased().hides(&growing.tenant));
         growth
     }
 }

@@ -27,7 +27,7 @@ impl Recovered {
         let erased = self.committed.erased();
         let mut totals = kinds::visible(&self.version.runs, erased)?;
         for memtable in self.version.memtables() {
-            totals += memtable.read().tenants.totals(|it| !erased.hides(it));
+            totals += memtable.read().tenants.totals(|group| !erased.hides(group));
         }
         self.committed.totals = totals;
         if let Some(Flush {
@@ -36,7 +36,7 @@ impl Recovered {
         {
             let erased = image.committed.erased();
             let mut totals = kinds::visible(&self.version.runs, erased)?;
-            totals += memtable.read().tenants.totals(|it| !erased.hides(it));
+            totals += memtable.read().tenants.totals(|group| !erased.hides(group));
             image.committed.totals = totals;
         }
         Ok(())

@@ -44,7 +44,7 @@ impl Version {
 
     /// Merge sources for this version's runs and for the given `views` of its memtables.
     pub(crate) fn sources(&self, views: &[MemtableView]) -> Vec<Source> {
-        let in_memory = views.iter().map(|it| Source::memory(it.sorted()));
+        let in_memory = views.iter().map(|view| Source::memory(view.sorted()));
         in_memory
             .chain(self.runs.iter().cloned().map(Source::run))
             .collect()
@@ -52,15 +52,17 @@ impl Version {
 
     /// All current records. Records that `erased` hides are filtered from memtables, but not runs.
     pub(crate) fn records(&self, erased: &ErasedTenants) -> Records {
-        let excerpts = self.memtables().map(|it| it.read().meters.excerpt(erased));
+        let excerpts = self
+            .memtables()
+            .map(|memtable| memtable.read().meters.excerpt(erased));
         Records::new(self.runs.clone(), excerpts.collect())
     }
 
     /// Calls `work` with the read-locked memtables, newest first. Only the writer may call this:
     /// any other thread would block commits.
     pub(crate) fn with_memtables<T>(&self, work: impl FnOnce(&[&Memtable]) -> T) -> T {
-        let guards = Vec::from_iter(self.memtables().map(|it| it.read()));
-        work(&Vec::from_iter(guards.iter().map(|it| &**it)))
+        let guards = Vec::from_iter(self.memtables().map(|memtable| memtable.read()));
+        work(&Vec::from_iter(guards.iter().map(|guard| &**guard)))
     }
 }
 

@@ -146,7 +146,12 @@ impl DiskStore {
 
     fn append_record(&mut self) -> Result<Vec<Earliest>, StoreError> {
         let kinds = self.staged.tenants().iter().map(GroupName::kind);
-        let mut kinds = kinds.chain(self.staged.readings().first().map(|(it, _)| it.kind()));
+        let mut kinds = kinds.chain(
+            self.staged
+                .readings()
+                .first()
+                .map(|(group, _)| group.kind()),
+        );
         let extends = !self.staged.readings().is_empty()
             && !self.shared.committed.read().has_extended
             && self.staged.has_extended();

@@ -271,7 +271,8 @@ impl Store for DiskStore {
     ) -> Result<u64, StoreError> {
         let is_readings = |group: &TenantItems| group.kind() == GroupKind::Readings;
         if items.iter().any(is_readings) {
-            let (readings, keys): (Vec<_>, Vec<_>) = items.iter().partition(|it| is_readings(it));
+            let (readings, keys): (Vec<_>, Vec<_>) =
+                items.iter().partition(|group| is_readings(group));
             let keys = Vec::from_iter(keys.into_iter().cloned());
             return self
                 .guarded(|store| Ok(store.stage(&keys)? + store.stage_readings(&readings)?));

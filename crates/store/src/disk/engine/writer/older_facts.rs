@@ -16,14 +16,15 @@ impl DiskStore {
     pub(super) fn older_facts(&mut self) -> Result<Vec<Earliest>, StoreError> {
         let version = self.shared.version();
         let memtable = version.memtable.read();
-        if !memtable.tenants.has_other_kinds() && self.staged.tenants().iter().all(|it| it.is_ids())
+        if !memtable.tenants.has_other_kinds()
+            && self.staged.tenants().iter().all(|group| group.is_ids())
         {
             return Ok(Vec::new());
         }
-        let frozen = version.frozen.as_ref().map(|it| it.read());
+        let frozen = version.frozen.as_ref().map(|frozen| frozen.read());
         let memtables = [Some(&*memtable), frozen.as_deref()];
         let memtables = Vec::from_iter(memtables.into_iter().flatten());
-        let frozen = frozen.as_ref().map(|it| &it.ledger);
+        let frozen = frozen.as_ref().map(|frozen| &frozen.ledger);
         self.dated.follow(&version.runs);
         let name = |number| self.staged.name(number, &memtable.tenants);
         let (mut older, mut indexes, mut lookups) = (Vec::new(), Vec::new(), Vec::new());
@@ -31,7 +32,8 @@ impl DiskStore {
             let of_ids = self.staged.number(tenant.as_str(), &memtable.tenants);
             let is_new = |key: &Key, of: TenantNumber| self.staged_keys.contains(&key.with(of));
             let recent = memtable.ledger.number(tenant.as_str());
-            let in_frozen = frozen.and_then(|it| Some((it, it.number(tenant.as_str())?)));
+            let in_frozen =
+                frozen.and_then(|ledger| Some((ledger, ledger.number(tenant.as_str())?)));
             let first = indexes.len();
             for key in keys {
                 let (hash, mut stored) = (key.hash(), Earliest::NONE);
@@ -39,7 +41,9 @@ impl DiskStore {
                 if of_ids.is_some_and(|of| is_new(key, of))
                     || recent.is_some_and(|of| memtable.ledger.earliest(of, &hash).is_some())
                 {
-                } else if let Some(known) = in_frozen.and_then(|(it, of)| it.earliest(of, &hash)) {
+                } else if let Some(known) =
+                    in_frozen.and_then(|(ledger, of)| ledger.earliest(of, &hash))
+                {
                     stored = known;
                 } else {
                     indexes.push(older.len());
@@ -63,7 +67,7 @@ impl DiskStore {
         for (at, id) in indexes.into_iter().zip(lookups) {
             older[at] = id.stored;
         }
-        if older.iter().all(|it| *it == Earliest::NONE) {
+        if older.iter().all(|earliest| *earliest == Earliest::NONE) {
             older.clear();
         }
         Ok(older)

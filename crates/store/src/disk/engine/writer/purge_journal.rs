@@ -28,7 +28,12 @@ impl DiskStore {
         let shared = Arc::clone(&self.shared);
         let _turn = shared.disk_space.flush_turn.lock();
         if shared.version().runs.len() >= RUNS_MAX + EXTRA_RUNS_MAX {
-            let bytes = shared.version().runs.iter().map(|it| it.disk_bytes()).sum();
+            let bytes = shared
+                .version()
+                .runs
+                .iter()
+                .map(|run| run.disk_bytes())
+                .sum();
             return Err(shared.lacks(shared.options.reserve_bytes().saturating_add(bytes)));
         }
         self.discard_spare_segment()?;

@@ -23,9 +23,10 @@ impl DiskStore {
         let erased = self.erased_before.get_or_insert_with(committed);
         let kept = groups
             .iter()
-            .filter(|it| !self.staged.drops(erased, &it.tenant));
-        let facts =
-            Facts::new(kept.flat_map(|it| it.hashes.iter().map(|hash| (&it.tenant, *hash))));
+            .filter(|group| !self.staged.drops(erased, &group.tenant));
+        let facts = Facts::new(
+            kept.flat_map(|group| group.hashes.iter().map(|hash| (&group.tenant, *hash))),
+        );
         let (version, mut outcome) = (self.shared.version(), Outcome::default());
         let mut lookup = RecordLookup::new(&version.runs);
         self.staged_readings.reserve(groups.len());
@@ -39,9 +40,9 @@ impl DiskStore {
                     (facts.tenant, number)
                 });
                 // An id whose key is staged is new, and has no record yet.
-                let key = number.map(|it| Key::new(it, &facts.hash));
+                let key = number.map(|number| Key::new(number, &facts.hash));
                 let look_up = || {
-                    if key.is_some_and(|it| self.staged_keys.contains(&it)) {
+                    if key.is_some_and(|key| self.staged_keys.contains(&key)) {
                         Ok(Record::default())
                     } else {
                         facts.look_up(&mut lookup, memtables)
@@ -57,7 +58,7 @@ impl DiskStore {
             self.staged.add_reading(group, hash);
         }
         let misses = outcome.misses.iter();
-        self.misses = (misses.map(|(it, miss)| (it.group.clone(), it.hash, *miss))).collect();
+        self.misses = (misses.map(|(fact, miss)| (fact.group.clone(), fact.hash, *miss))).collect();
         self.corrections += outcome.corrections;
         self.shared.note_conflicts(&outcome.conflicts);
         Ok(changes)

@@ -150,13 +150,15 @@ impl Full {
             Err(error) => error.to_string(),
         };
         let (_, rest) = problem.split_once("it lacks about ").expect(&problem);
-        rest.split(' ').next().map(|it| it.parse().expect("bytes"))
+        rest.split(' ')
+            .next()
+            .map(|number| number.parse().expect("bytes"))
     }
 }
 
 #[test]
 fn a_full_store_takes_erasures_and_a_purge_lets_it_go_on() {
-    for (make, restart) in Full::each().flat_map(|it| [0, 1, 2].map(|restart| (it, restart))) {
+    for (make, restart) in Full::each().flat_map(|make| [0, 1, 2].map(|restart| (make, restart))) {
         let mut full = make();
         for tenant in [3, GONE, GONE, 0] {
             full = match restart {
@@ -305,7 +307,7 @@ fn count_all(store: &DiskStore) -> Vec<u64> {
 
 impl Model {
     fn counts(&self) -> Vec<u64> {
-        Vec::from_iter(self.0.iter().map(|it| it.items().count() as u64))
+        Vec::from_iter(self.0.iter().map(|tenant| tenant.items().count() as u64))
     }
 }
 

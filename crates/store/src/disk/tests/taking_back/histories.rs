@@ -136,8 +136,8 @@ pub(super) fn check_usage(model: &Model, store: &impl Subject, sizes: Sizes) {
         let (early, late) = (from..middle, middle..to);
         let expected = [(&early, &early), (&early, &late), (&late, &late)].map(|(new, seen)| {
             let is_in = |times: &&BTreeSet<u32>| {
-                times.first().is_some_and(|it| new.contains(it))
-                    && times.iter().any(|it| seen.contains(it))
+                times.first().is_some_and(|time| new.contains(time))
+                    && times.iter().any(|time| seen.contains(time))
             };
             tenant.items().filter(is_in).count() as u64
         });
@@ -148,7 +148,7 @@ pub(super) fn check_usage(model: &Model, store: &impl Subject, sizes: Sizes) {
         for (at, tenant) in model.0.iter().enumerate() {
             let expected = [from..to, from..middle, middle..to].map(|period| {
                 let is_in = |times: &&BTreeSet<u32>| {
-                    times.iter().take(counted).any(|it| period.contains(it))
+                    times.iter().take(counted).any(|time| period.contains(time))
                 };
                 tenant.items().filter(is_in).count() as u64
             });

@@ -77,7 +77,7 @@ fn without_space_the_first_derivation_says_what_it_needs_and_changes_nothing() {
             (
                 files
                     .open_file(&name)
-                    .and_then(|it| it.read_all(1 << 20))
+                    .and_then(|file| file.read_all(1 << 20))
                     .ok(),
                 name,
             )
@@ -90,9 +90,12 @@ fn without_space_the_first_derivation_says_what_it_needs_and_changes_nothing() {
     let needed = error
         .split("needs about ")
         .nth(1)
-        .and_then(|it| it.split(' ').next());
+        .and_then(|rest| rest.split(' ').next());
     assert!(content() == before, "{error}");
-    files.leave_space(needed.and_then(|it| it.parse().ok()).expect(&error), false);
+    files.leave_space(
+        needed.and_then(|bytes| bytes.parse().ok()).expect(&error),
+        false,
+    );
     check(&model, &open(&files));
 }
 
@@ -106,7 +109,7 @@ fn a_commit_without_space_leaves_no_rows() {
     store
         .insert_all(Partition(0), &earlier, None)
         .expect("inserted");
-    assert!(store.commit().is_err_and(|it| it.is_full()));
+    assert!(store.commit().is_err_and(|error| error.is_full()));
     check(&model, &store);
 }
 

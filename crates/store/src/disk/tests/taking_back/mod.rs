@@ -169,10 +169,10 @@ impl Model {
         }
         let sum = |of: fn(&Tenant) -> usize| self.0.iter().map(of).sum::<usize>() as u64;
         let totals = [
-            sum(|it| usize::from(!it.ids.is_empty())),
-            sum(|it| it.items().count()),
-            sum(|it| it.voids.len()),
-            sum(|it| it.ids.values().map(BTreeSet::len).sum()),
+            sum(|tenant| usize::from(!tenant.ids.is_empty())),
+            sum(|tenant| tenant.items().count()),
+            sum(|tenant| tenant.voids.len()),
+            sum(|tenant| tenant.ids.values().map(BTreeSet::len).sum()),
         ];
         let (found, state) = (recount(reader).expect("read"), reader.committed());
         assert_eq!(

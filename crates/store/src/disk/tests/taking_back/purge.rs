@@ -43,7 +43,7 @@ pub(super) fn traces(files: &SimFiles) -> Vec<String> {
         let id = u32::from_le_bytes([bytes[8], bytes[9], bytes[10], bytes[11]]);
         ITS_IDS.contains(&id) && hash(id).0 == bytes
     };
-    let found = contents(files).filter(|(_, it)| it.windows(ITEM_HASH_BYTES).any(is_trace));
+    let found = contents(files).filter(|(_, bytes)| bytes.windows(ITEM_HASH_BYTES).any(is_trace));
     found.map(|(name, _)| name).collect()
 }
 
@@ -68,7 +68,11 @@ fn a_purge_leaves_no_hash_however_often_segments_were_recycled() {
             model.commit(&mut store, &[Post(0, id..id + 1)]);
             store.checkpoint().expect("frozen");
         }
-        assert!(traces(&files).iter().any(|it| it.starts_with("journal-")));
+        assert!(
+            traces(&files)
+                .iter()
+                .any(|name| name.starts_with("journal-"))
+        );
         store.purge(None).expect("begun");
         assert_purged(&store, &files);
         model.commit(&mut store, &[Post(GONE, 500..900)]);
@@ -85,7 +89,11 @@ fn a_purge_needs_space_only_for_what_stays_and_frees_the_rest() {
     begin_ingest(&mut store, &changes);
     model.finish_ingest(&mut store, &changes);
     model.commit(&mut store, &[Erase(GONE)]);
-    let used = || contents(&files).map(|(_, it)| it.len()).sum::<usize>();
+    let used = || {
+        contents(&files)
+            .map(|(_, bytes)| bytes.len())
+            .sum::<usize>()
+    };
     let (before, its_bytes) = (used(), 2 * ITS_IDS.len() * ITEM_HASH_BYTES);
     files.leave_space(its_bytes as u64 / 2, false);
     store.purge(None).expect("begun");
@@ -250,7 +258,7 @@ fn commits_and_snapshots_stay_whole_beside_reopenings_on_other_threads() {
         let snapshot = reader.snapshot().expect("taken");
         let keys = snapshot
             .items
-            .map(|it| it.expect("read").hashes.len() as u64);
+            .map(|group| group.expect("read").hashes.len() as u64);
         assert_eq!(keys.sum::<u64>(), snapshot.committed.keys());
         assert!(matches!(reader.count(&tenant(GONE)), Ok(0 | 100)));
     }

@@ -58,12 +58,17 @@ fn amount(quarters: i64) -> Decimal {
 }
 
 fn version(reading: Option<&Reading>) -> Version {
-    reading.map_or_else(Version::void, |it| {
-        let mut values = Vec::from_iter(it.values.iter().map(|(name, it)| (name, amount(*it))));
+    reading.map_or_else(Version::void, |reading| {
+        let mut values = Vec::from_iter(
+            reading
+                .values
+                .iter()
+                .map(|(name, units)| (name, amount(*units))),
+        );
         Version::new(
-            (it.revision.0, it.time_ms),
+            (reading.revision.0, reading.time_ms),
             &mut values,
-            &mut it.dimensions.clone(),
+            &mut reading.dimensions.clone(),
         )
         .expect("valid")
     })
@@ -75,7 +80,7 @@ fn reading(revision: u64, values: &[(&str, i64)]) -> Option<Reading> {
         time_ms: QUARTER_MS,
         values: values
             .iter()
-            .map(|(name, it)| ((*name).to_owned(), *it))
+            .map(|(name, units)| ((*name).to_owned(), *units))
             .collect(),
         dimensions: vec![("d".to_owned(), "x".repeat(revision as usize + 1))],
         has_id: true,
@@ -88,7 +93,7 @@ fn groups(posts: &[Post]) -> Vec<TenantItems> {
     for (at, ids, reading) in posts {
         let (version, has_id) = (
             version(reading.as_ref()),
-            reading.iter().any(|it| it.has_id),
+            reading.iter().any(|reading| reading.has_id),
         );
         for id in ids.clone() {
             let text = has_id.then(|| id.to_string());
@@ -107,14 +112,19 @@ fn passes(reading: &Reading, filter: &BTreeMap<String, BTreeSet<String>>) -> boo
 }
 
 fn dimension(reading: &Reading, name: &String) -> String {
-    let found = reading.dimensions.iter().find(|it| it.0 == *name);
-    found.map(|it| it.1.clone()).unwrap_or_default()
+    let found = reading
+        .dimensions
+        .iter()
+        .find(|dimension| dimension.0 == *name);
+    found
+        .map(|dimension| dimension.1.clone())
+        .unwrap_or_default()
 }
 
 fn filter(turn: usize) -> BTreeMap<String, BTreeSet<String>> {
     let wanted = [&[][..], &["", "x"], &["xx"]][turn % 3];
-    let wanted = BTreeSet::from_iter(wanted.iter().map(|it| (*it).to_owned()));
-    BTreeMap::from_iter(Some(("d".to_owned(), wanted)).filter(|it| !it.1.is_empty()))
+    let wanted = BTreeSet::from_iter(wanted.iter().map(|text| (*text).to_owned()));
+    BTreeMap::from_iter(Some(("d".to_owned(), wanted)).filter(|filter| !filter.1.is_empty()))
 }
 
 #[derive(Default, Clone)]
@@ -128,7 +138,7 @@ type Table = BTreeMap<(TenantName, Option<Vec<String>>), Vec<Option<Decimal>>>;
 
 impl Known {
     fn add(&mut self, posts: &[Post]) {
-        for (at, ids, reading) in posts.iter().filter(|it| !self.erased.contains(&it.0)) {
+        for (at, ids, reading) in posts.iter().filter(|post| !self.erased.contains(&post.0)) {
             for id in ids.clone() {
                 self.ids
                     .entry((*at, id))
@@ -155,7 +165,14 @@ impl Known {
         let kept = self.ids.iter().filter(|(_, all)| !all.contains(&None));
         let first = kept.filter_map(|((at, id), all)| {
             let mut all = all.iter().flatten();
-            all.find_map(|it| Some((*at, *id, it, it.values.iter().find(|it| it.0 == meter)?.1)))
+            all.find_map(|reading| {
+                Some((
+                    *at,
+                    *id,
+                    reading,
+                    reading.values.iter().find(|pair| pair.0 == meter)?.1,
+                ))
+            })
         });
         first.collect()
     }
@@ -166,7 +183,8 @@ impl Known {
             let text = |name| dimension(reading, name);
             all.entry((tenant(at), None)).or_default();
             let mut buckets = asked.instants_ms.windows(2);
-            let bucket = buckets.position(|it| (it[0]..it[1]).contains(&reading.time_ms));
+            let bucket =
+                buckets.position(|bounds| (bounds[0]..bounds[1]).contains(&reading.time_ms));
             let passes = passes(reading, &asked.filter);
             let group = (!asked.by.is_empty()).then(|| asked.by.iter().map(text).collect());
             for group in BTreeSet::from([None, group]) {
@@ -236,7 +254,7 @@ impl Known {
 
     fn list(&self, asked: &ListOf) -> Vec<Entry> {
         let mut entries = BTreeMap::<_, Vec<_>>::new();
-        let is_asked = |it: &&str| asked.meters.is_empty() || asked.meters.contains(*it);
+        let is_asked = |meter: &&str| asked.meters.is_empty() || asked.meters.contains(*meter);
         for meter in ["a", "ab", "b"].into_iter().filter(is_asked) {
             for (at, id, reading, value) in self.counting(meter) {
                 if tenant(at) == asked.tenant
@@ -249,14 +267,19 @@ impl Known {
             }
         }
         let mut entries = Vec::from_iter(entries);
-        entries.sort_by_cached_key(|((_, id, it), values)| (it.time_ms, hash(*id), values.clone()));
+        entries.sort_by_cached_key(|((_, id, reading), values)| {
+            (reading.time_ms, hash(*id), values.clone())
+        });
         if asked.order == Order::Desc {
             entries.reverse();
         }
         let entry = |((at, id, reading), values): ((usize, u32, &Reading), _)| Entry {
             hash: hash(id),
-            id: (self.ids[&(at, id)].iter().flatten().any(|it| it.has_id))
-                .then(|| id.to_string().into()),
+            id: (self.ids[&(at, id)]
+                .iter()
+                .flatten()
+                .any(|reading| reading.has_id))
+            .then(|| id.to_string().into()),
             version: version(Some(&Reading {
                 values,
                 ..reading.clone()
@@ -272,7 +295,7 @@ impl Known {
             let mut asked = ListOf {
                 tenant: tenant(at),
                 times_ms: from..to,
-                meters: meters.iter().map(|it| (*it).to_owned()).collect(),
+                meters: meters.iter().map(|meter| (*meter).to_owned()).collect(),
                 filter: filter(turn / 5),
                 order: [Order::Asc, Order::Desc][turn % 2],
                 after: None,
@@ -323,13 +346,23 @@ impl Known {
         for (at, id, reading, _) in self.counting("a").into_iter().step_by(17) {
             let found = ask(stores, &MeterQuestion::Versions(tenant(at), hash(id))).versions;
             let counts = found.counting().find(|(meter, _)| *meter == "a");
-            assert_eq!(counts.map(|it| it.1.clone()), Some(version(Some(reading))));
+            assert_eq!(
+                counts.map(|counting| counting.1.clone()),
+                Some(version(Some(reading)))
+            );
         }
         for at in 0..TENANTS.len() {
             let mut names = BTreeMap::<_, BTreeSet<_>>::new();
             for meter in ["a", "ab", "b"] {
-                for (_, _, reading, _) in self.counting(meter).into_iter().filter(|it| it.0 == at) {
-                    let own = reading.dimensions.iter().map(|it| it.0.clone());
+                for (_, _, reading, _) in self
+                    .counting(meter)
+                    .into_iter()
+                    .filter(|counting| counting.0 == at)
+                {
+                    let own = reading
+                        .dimensions
+                        .iter()
+                        .map(|dimension| dimension.0.clone());
                     names.entry(meter.to_owned()).or_default().extend(own);
                 }
             }
@@ -349,9 +382,9 @@ impl Known {
             .list(&reader.committed(), &range)
             .finish()
             .expect("read");
-        let tenants = BTreeSet::from_iter(self.ids.keys().map(|it| tenant(it.0)));
+        let tenants = BTreeSet::from_iter(self.ids.keys().map(|key| tenant(key.0)));
         assert!(
-            listed.iter().map(|it| &it.0).eq(tenants.iter().take(3)),
+            listed.iter().map(|row| &row.0).eq(tenants.iter().take(3)),
             "{listed:?}"
         );
         assert_eq!(reader.committed().reading_ids(), self.ids.len() as u64);
@@ -364,7 +397,7 @@ fn ask(stores: &[impl StoreReader], question: &MeterQuestion) -> Metered {
     for store in stores {
         let begun = store.meters(&store.committed(), question);
         sum.add(
-            begun.finish().and_then(|it| it.finish()).expect("read"),
+            begun.finish().and_then(|scan| scan.finish()).expect("read"),
             question,
         );
     }
@@ -391,11 +424,14 @@ fn pages(stores: &[impl StoreReader], mut asked: PageOf) -> Table {
         let groups = page
             .tenants
             .values()
-            .map(|it| it.groups.len())
+            .map(|cells| cells.groups.len())
             .sum::<usize>();
         assert!(page.tenants.len() <= asked.limits.0 && groups <= asked.limits.1);
         for (tenant, cells) in page.tenants {
-            let is_new = asked.after.as_ref().is_none_or(|it| it.tenant != tenant);
+            let is_new = asked
+                .after
+                .as_ref()
+                .is_none_or(|cursor| cursor.tenant != tenant);
             let groups = cells
                 .groups
                 .into_iter()
@@ -422,12 +458,12 @@ fn posts() -> impl Strategy<Value = Vec<Post>> {
     let values = prop::collection::btree_map("a|ab|b", -3..6_i64, 1..3);
     let dimensions = prop::collection::btree_map("[de]", "x|xx|é", 0..3);
     let time = (0..5_u64, 0..3_u64).prop_map(|(quarter, ms)| quarter * QUARTER_MS + ms * 449_999);
-    let reading = (0..3_u64, time, values, dimensions, any::<bool>()).prop_map(|it| Reading {
-        revision: Reverse(it.0),
-        time_ms: it.1,
-        values: it.2.into_iter().collect(),
-        dimensions: it.3.into_iter().collect(),
-        has_id: it.4,
+    let reading = (0..3_u64, time, values, dimensions, any::<bool>()).prop_map(|fields| Reading {
+        revision: Reverse(fields.0),
+        time_ms: fields.1,
+        values: fields.2.into_iter().collect(),
+        dimensions: fields.3.into_iter().collect(),
+        has_id: fields.4,
     });
     let ids = (0..40_u32, 1..25_u32).prop_map(|(id, count)| id..id + count);
     prop::collection::vec(
@@ -473,7 +509,7 @@ fn divided(store: &impl StoreReader) -> [DiskStore; 2] {
         part.begin_ingest().expect("begun");
         for group in snapshot.items.chain(snapshot.readings) {
             let mut group = group.expect("read");
-            group.hashes.retain(|it| it.0[0] % 2 == half);
+            group.hashes.retain(|hash| hash.0[0] % 2 == half);
             part.ingest(&group.tenant, &group.hashes).expect("taken");
         }
         part.finish_ingest(&Position::default(), true)
@@ -564,7 +600,7 @@ fn correct_with_faults(memory_bytes_max: usize, journaled: u64) {
         let inserted = store.insert_all(Partition(0), &groups(&later), None);
         let committed = inserted.and_then(|_| store.commit());
         assert!(committed.is_err() || store.commit == 1 + journaled);
-        if committed.as_ref().is_err_and(|it| it.is_full()) {
+        if committed.as_ref().is_err_and(|error| error.is_full()) {
             known.check_one(&store, 0);
         }
         let _ = store.checkpoint().and_then(|()| store.settle());
@@ -728,7 +764,7 @@ fn a_wrong_shape_line_or_summary_is_found() {
         run.add_time(quarter(1));
         chunks
             .iter()
-            .for_each(|it| run.push_chunk(it).expect("written"));
+            .for_each(|chunk| run.push_chunk(chunk).expect("written"));
         let run = Arc::new(run.finish().expect("written"));
         store.shared.change_version(|next| next.runs.push(run));
         assert_eq!(is_ledger_right(&store.reader()).expect("read"), is_right);
@@ -739,14 +775,16 @@ fn a_wrong_shape_line_or_summary_is_found() {
 fn the_text_of_another_id_is_not_kept() {
     let mut store = open(&SimFiles::new());
     let mut items = groups(&[(1, 0..1, reading(0, &[("a", 7)]))]);
-    items.iter_mut().for_each(|it| it.hashes = [hash(1)].into());
+    items
+        .iter_mut()
+        .for_each(|group| group.hashes = [hash(1)].into());
     store
         .insert_all(Partition(0), &items, None)
         .expect("inserted");
     store.commit().expect("committed");
     let mut snapshot = store.reader().snapshot().expect("taken").readings;
     let kept = snapshot.next().expect("a reading").expect("read");
-    assert_eq!(kept.tenant.reading().map(|it| it.1), Some(None));
+    assert_eq!(kept.tenant.reading().map(|reading| reading.1), Some(None));
 }
 
 #[test]
@@ -769,7 +807,7 @@ fn after_the_loss_of_any_block_posting_again_gives_the_right_sums() {
             break;
         }
         let file = (&files as &dyn Files).open_file(&crate::disk::run::name(run.number));
-        file.and_then(|it| it.write_at(b"rot", block * 4_096 + 99))
+        file.and_then(|file| file.write_at(b"rot", block * 4_096 + 99))
             .expect("written");
         drop((store, run));
         let (told, mut store) = salvage(&files);

@@ -98,7 +98,7 @@ fn the_voids_of_few_ids_do_not_make_them_look_like_a_partition() {
         Model::default().commit(&mut store, &voids);
         let mut mark = TenantItems::mark(&tenant(2), halves);
         mark.hashes
-            .retain(|it| halves.of_tenant(TENANTS[2]).of(it) == Partition(0));
+            .retain(|hash| halves.of_tenant(TENANTS[2]).of(hash) == Partition(0));
         store
             .insert_all(Partition(0), &[mark], None)
             .expect("inserted");
