@@ -11,13 +11,18 @@ use std::sync::Arc;
 use axum::extract::State;
 use utoipa::IntoParams;
 
-use super::cohorts::{CohortsAnswer, get_cohorts};
-use super::erasure::{self, EraseAnswer, EraseConflict, EraseParams, ReopenAnswer, ReopenConflict};
-use super::items::{self, ItemAnswer};
-use super::meters::{self, MeterAnswer, MetersAnswer};
-use super::reading_list::{self, ListParams, ReadingsAnswer};
-use super::reading_lookup::{self, ReadingAnswer};
-use super::usage::{self, MeasureParams, PeriodParams, UsageAnswer};
+use super::ids::cohorts::{CohortsAnswer, get_cohorts};
+use super::ids::items::{self, ItemAnswer};
+use super::ids::usage::{self, MeasureParams, PeriodParams, UsageAnswer};
+use super::metering::meters::{self, MeterAnswer, MetersAnswer};
+use super::metering::reading_list::{self, ListParams, ReadingsAnswer};
+use super::metering::reading_lookup::{self, ReadingAnswer};
+use super::openapi_types::{
+    ChangeProblems, HeldParam, IdText, KeyProblems, ReadParams, ReadProblems,
+};
+use super::operation::erasure::{
+    self, EraseAnswer, EraseConflict, EraseParams, ReopenAnswer, ReopenConflict,
+};
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
@@ -34,7 +39,7 @@ use crate::response::Whole;
 struct TenantQuery {
     /// The tenant.
     #[param(inline, example = "asd")]
-    tenant: super::counts::TenantText,
+    tenant: super::ids::counts::TenantText,
 }
 
 /// The id in a query.
@@ -44,7 +49,7 @@ struct TenantQuery {
 struct IdQuery {
     /// The item's id.
     #[param(inline, example = "5")]
-    id: super::IdText,
+    id: IdText,
 }
 
 /// The meter in a query.
@@ -64,11 +69,11 @@ struct MeterInQuery {
     get,
     path = "/tenant/item",
     tag = "items",
-    params(TenantQuery, IdQuery, super::ReadParams),
+    params(TenantQuery, IdQuery, ReadParams),
     responses(
         (status = 200, description = "Whether the item is counted.", body = ItemAnswer),
-        super::ReadProblems,
-        super::KeyProblems,
+        ReadProblems,
+        KeyProblems,
     ),
 )]
 pub(crate) async fn get_item_by_query(
@@ -88,11 +93,11 @@ pub(crate) async fn get_item_by_query(
     get,
     path = "/tenant/usage",
     tag = "counts",
-    params(TenantQuery, PeriodParams, MeasureParams, super::ReadParams),
+    params(TenantQuery, PeriodParams, MeasureParams, ReadParams),
     responses(
         (status = 200, description = "The usage of the tenant.", body = UsageAnswer),
-        super::ReadProblems,
-        super::KeyProblems,
+        ReadProblems,
+        KeyProblems,
     ),
 )]
 pub(crate) async fn get_usage_by_query(
@@ -111,11 +116,11 @@ pub(crate) async fn get_usage_by_query(
     get,
     path = "/tenant/cohorts",
     tag = "counts",
-    params(TenantQuery, PeriodParams, super::ReadParams),
+    params(TenantQuery, PeriodParams, ReadParams),
     responses(
         (status = 200, description = "The cohorts of the tenant.", body = CohortsAnswer),
-        super::ReadProblems,
-        super::KeyProblems,
+        ReadProblems,
+        KeyProblems,
     ),
 )]
 pub(crate) async fn get_cohorts_by_query(
@@ -134,11 +139,11 @@ pub(crate) async fn get_cohorts_by_query(
     get,
     path = "/tenant/reading",
     tag = "meters",
-    params(TenantQuery, IdQuery, super::ReadParams),
+    params(TenantQuery, IdQuery, ReadParams),
     responses(
         (status = 200, description = "What counts of the id.", body = ReadingAnswer),
-        super::ReadProblems,
-        super::KeyProblems,
+        ReadProblems,
+        KeyProblems,
     ),
 )]
 pub(crate) async fn get_reading_by_query(
@@ -158,11 +163,11 @@ pub(crate) async fn get_reading_by_query(
     get,
     path = "/tenant/readings",
     tag = "meters",
-    params(TenantQuery, ListParams, super::ReadParams),
+    params(TenantQuery, ListParams, ReadParams),
     responses(
         (status = 200, description = "A page of the tenant's readings.", body = ReadingsAnswer),
-        super::ReadProblems,
-        super::KeyProblems,
+        ReadProblems,
+        KeyProblems,
     ),
 )]
 pub(crate) async fn get_readings_by_query(
@@ -181,11 +186,11 @@ pub(crate) async fn get_readings_by_query(
     get,
     path = "/tenant/meters",
     tag = "meters",
-    params(TenantQuery, super::ReadParams),
+    params(TenantQuery, ReadParams),
     responses(
         (status = 200, description = "The meters of the tenant.", body = MetersAnswer),
-        super::ReadProblems,
-        super::KeyProblems,
+        ReadProblems,
+        KeyProblems,
     ),
 )]
 pub(crate) async fn get_meters_by_query(
@@ -205,11 +210,11 @@ pub(crate) async fn get_meters_by_query(
     get,
     path = "/tenant/meter",
     tag = "meters",
-    params(TenantQuery, MeterInQuery, PeriodParams, SelectionParams, super::ReadParams),
+    params(TenantQuery, MeterInQuery, PeriodParams, SelectionParams, ReadParams),
     responses(
         (status = 200, description = "The meter of the tenant.", body = MeterAnswer),
-        super::ReadProblems,
-        super::KeyProblems,
+        ReadProblems,
+        KeyProblems,
     ),
 )]
 pub(crate) async fn get_meter_by_query(
@@ -229,12 +234,12 @@ pub(crate) async fn get_meter_by_query(
     delete,
     path = "/tenant",
     tag = "taking back",
-    params(TenantQuery, EraseParams, super::HeldParam),
+    params(TenantQuery, EraseParams, HeldParam),
     responses(
         (status = 200, description = "The tenant's state.", body = EraseAnswer),
         EraseConflict,
-        super::ChangeProblems,
-        super::KeyProblems,
+        ChangeProblems,
+        KeyProblems,
     ),
 )]
 pub(crate) async fn erase_by_query(
@@ -264,8 +269,8 @@ pub(crate) async fn erase_by_query(
     responses(
         (status = 200, description = "The tenant takes items.", body = ReopenAnswer),
         ReopenConflict,
-        super::ChangeProblems,
-        super::KeyProblems,
+        ChangeProblems,
+        KeyProblems,
     ),
 )]
 pub(crate) async fn reopen_by_query(

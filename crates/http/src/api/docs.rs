@@ -15,7 +15,7 @@ use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityScheme};
 use utoipa::{Modify, OpenApi, openapi};
 use utoipa_swagger_ui::Config;
 
-use super::counts;
+use super::ids::counts;
 use crate::app::App;
 use crate::error::Problem;
 use crate::request::grant::Needed;
@@ -134,8 +134,8 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
-    use crate::api::events::EVENTS_ROUTE;
-    use crate::api::items::ITEMS_ROUTE;
+    use crate::api::ids::events::EVENTS_ROUTE;
+    use crate::api::ids::items::ITEMS_ROUTE;
     use crate::request::params::{
         ALL_METER_PARAMS, ALL_METERS_PARAMS, ALL_USAGE_PARAMS, BY_ID_PARAMS, COHORTS_PARAMS,
         COUNT_PARAMS, COUNTS_PARAMS, ERASE_PARAMS, EVENTS_PARAMS, ITEM_PARAMS, LIST_PARAMS,

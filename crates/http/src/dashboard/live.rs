@@ -18,8 +18,8 @@ use serde::Serialize;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::api::counters::CounterAnswer;
-use crate::api::health;
+use crate::api::operation::counters::CounterAnswer;
+use crate::api::operation::health;
 use crate::app::App;
 use crate::error::{Problem, to_json};
 use crate::history::{NodeSample, Point};

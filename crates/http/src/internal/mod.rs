@@ -19,8 +19,8 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use tokio::sync::Semaphore;
 
-use crate::api::gauges;
-use crate::api::health::{self, Purpose};
+use crate::api::operation::gauges;
+use crate::api::operation::health::{self, Purpose};
 use crate::app::BrokerRefusal;
 use crate::backup::{self, Backups};
 use crate::body::message::{message, receive};

@@ -6,7 +6,7 @@ use axum::http::Method;
 use utoipa::openapi::OpenApi;
 
 use super::routes::Routes;
-use crate::api::health::healthz;
+use crate::api::operation::health::healthz;
 use crate::error::Problem;
 use crate::request::grant::Needed;
 use crate::route_table::RouteTable;

@@ -15,7 +15,8 @@ use std::sync::Arc;
 
 use axum::Router;
 
-use crate::api::{docs, loss, public_routes};
+use crate::api::operation::loss;
+use crate::api::{docs, public_routes};
 use crate::app::App;
 use crate::error::Problem;
 use crate::route_table::RouteTable;

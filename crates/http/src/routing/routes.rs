@@ -21,7 +21,7 @@ use tracing::{Level, Span};
 use super::error_log::{ErrorLog, RequestInfo, given_id};
 use super::request_metrics::RequestMetrics;
 use super::{framed, methods};
-use crate::api::health::PROBES;
+use crate::api::operation::health::PROBES;
 use crate::app::App;
 use crate::connection::audit::without_voided_id;
 use crate::connection::caller::{Audited, Caller};

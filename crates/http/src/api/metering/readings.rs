@@ -8,12 +8,13 @@ use axum::body::Body;
 use axum::extract::{RawQuery, State};
 use axum::http::HeaderMap;
 
-use super::event_schema::CloudEvent;
-use super::item_schema::{Item, ItemOrItems};
-use super::items::PostProblems;
-use super::post::{Accepted, Post, Posted};
-use super::reading_schema::{Reading, ReadingOrReadings};
-use super::voids::void_one;
+use crate::api::ids::items::PostProblems;
+use crate::api::ids::voids::void_one;
+use crate::api::openapi_types::{ChangeProblems, HeldParam, IdParam, KeyProblems, TenantParam};
+use crate::api::post::event_schema::CloudEvent;
+use crate::api::post::item_schema::{Item, ItemOrItems};
+use crate::api::post::reading_schema::{Reading, ReadingOrReadings};
+use crate::api::post::{Accepted, Post, Posted};
 use crate::app::App;
 use crate::error::{PROBLEM_JSON, Problem};
 use crate::request::grant::Grant;
@@ -39,7 +40,7 @@ pub(crate) const READINGS_ROUTE: &str = "/readings";
     path = READINGS_ROUTE,
     tag = "meters",
     params(
-        super::HeldParam,
+        HeldParam,
         FieldParams,
         TimeParams,
         MappingParams,
@@ -70,7 +71,7 @@ pub(crate) const READINGS_ROUTE: &str = "/readings";
             body = Accepted,
         ),
         PostProblems,
-        super::KeyProblems,
+        KeyProblems,
     ),
 )]
 pub(crate) async fn post_readings(
@@ -92,7 +93,7 @@ pub(crate) async fn post_readings(
     path = "/readings/voids",
     tag = "taking back",
     params(
-        super::HeldParam,
+        HeldParam,
         FieldParams,
         (
             "partial" = Option<bool>,
@@ -115,7 +116,7 @@ pub(crate) async fn post_readings(
             body = Accepted,
         ),
         PostProblems,
-        super::KeyProblems,
+        KeyProblems,
     ),
 )]
 pub(crate) async fn post_reading_voids(
@@ -134,7 +135,7 @@ pub(crate) async fn post_reading_voids(
     delete,
     path = "/items/{tenant}/readings/{id}",
     tag = "taking back",
-    params(super::TenantParam, super::IdParam, super::HeldParam),
+    params(TenantParam, IdParam, HeldParam),
     responses(
         (status = 200, description = "The void is durable.", body = Accepted),
         (
@@ -143,8 +144,8 @@ pub(crate) async fn post_reading_voids(
             body = Problem,
             content_type = PROBLEM_JSON,
         ),
-        super::ChangeProblems,
-        super::KeyProblems,
+        ChangeProblems,
+        KeyProblems,
     ),
 )]
 pub(crate) async fn void_reading(

@@ -8,7 +8,9 @@ use axum::extract::State;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::clock;
+use crate::api::clock;
+use crate::api::metering::meter_reads::older_format;
+use crate::api::openapi_types::KeyProblems;
 use crate::app::App;
 use crate::connection::tls::Certificate;
 use crate::response::{Whole, json};
@@ -278,7 +280,7 @@ pub(crate) struct PositionAnswer {
     tag = "operation",
     responses(
         (status = 200, description = "The counters.", body = CountersAnswer),
-        super::KeyProblems,
+        KeyProblems,
     ),
 )]
 pub(crate) async fn get_counters(State(app): State<Arc<App>>) -> Whole {
@@ -290,7 +292,7 @@ pub(crate) async fn get_counters(State(app): State<Arc<App>>) -> Whole {
     json(&CountersAnswer {
         last_backup_ms: app.last_backup_ms(&counters),
         wrong_clock: clock::check().err().map(|problem| problem.told().1),
-        older_format: super::meter_reads::older_format(&app),
+        older_format: older_format(&app),
         counters: counters.into_iter().map(answer).collect(),
         certificate_expires_ms: app.certificate.as_ref().and_then(Certificate::expires_ms),
     })

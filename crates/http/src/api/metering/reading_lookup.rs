@@ -11,6 +11,8 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::meter_reads::MeterReads;
 use super::reading_list::UtcTime;
+use crate::api::ids::counts::TenantText;
+use crate::api::openapi_types::{IdParam, KeyProblems, ReadParams, ReadProblems, TenantParam};
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
@@ -29,7 +31,7 @@ const IDS_MAX: usize = 256;
 struct ByIdParams {
     /// The tenant.
     #[param(inline, example = "asd")]
-    tenant: super::counts::TenantText,
+    tenant: TenantText,
     /// An id. Repeat it for up to 256 ids.
     #[param(min_items = 1, max_items = 256)]
     id: Vec<String>,
@@ -98,11 +100,11 @@ fn counting(versions: &Versions) -> BTreeMap<String, Counting<'_>> {
     get,
     path = "/items/{tenant}/readings/{id}",
     tag = "meters",
-    params(super::TenantParam, super::IdParam, super::ReadParams),
+    params(TenantParam, IdParam, ReadParams),
     responses(
         (status = 200, description = "What counts of the id.", body = ReadingAnswer),
-        super::ReadProblems,
-        super::KeyProblems,
+        ReadProblems,
+        KeyProblems,
     ),
 )]
 pub(crate) async fn get_reading(
@@ -138,11 +140,11 @@ pub(crate) async fn get_reading(
     get,
     path = "/readings/by-id",
     tag = "meters",
-    params(ByIdParams, super::ReadParams),
+    params(ByIdParams, ReadParams),
     responses(
         (status = 200, description = "What counts of each id.", body = ReadingsByIdAnswer),
-        super::ReadProblems,
-        super::KeyProblems,
+        ReadProblems,
+        KeyProblems,
     ),
 )]
 pub(crate) async fn get_readings_by_id(

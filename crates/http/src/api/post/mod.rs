@@ -2,6 +2,12 @@
 //!
 //! Invariant: a post is answered with 200 only if its accepted items are durable.
 
+pub(super) mod event_schema;
+pub(super) mod item_schema;
+mod reading_body;
+pub(super) mod reading_schema;
+mod validity;
+
 use std::cell::RefCell;
 
 use axum::body::Body;
@@ -10,9 +16,9 @@ use bytes::Bytes;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use self::reading_body::{OWN_ATTRIBUTES, ReadingBody};
+use self::validity::Validity;
 use super::clock;
-use super::reading_body::{OWN_ATTRIBUTES, ReadingBody};
-use super::validity::Validity;
 use crate::app::App;
 use crate::body::decompress::unpack;
 use crate::body::media::{self, EventMedia, Packing};

@@ -8,9 +8,10 @@ use axum::body::Body;
 use axum::extract::{RawQuery, State};
 use axum::http::HeaderMap;
 
-use super::event_schema::{CloudEvent, Event, EventOrEvents};
 use super::items::PostProblems;
-use super::post::{Accepted, Post, Posted};
+use crate::api::openapi_types::{HeldParam, KeyProblems};
+use crate::api::post::event_schema::{CloudEvent, Event, EventOrEvents};
+use crate::api::post::{Accepted, Post, Posted};
 use crate::app::App;
 use crate::error::Problem;
 use crate::request::grant::Grant;
@@ -37,7 +38,7 @@ pub(crate) const EVENTS_ROUTE: &str = "/events";
     path = EVENTS_ROUTE,
     tag = "items",
     params(
-        super::HeldParam,
+        HeldParam,
         FieldParams,
         TimeParams,
         (
@@ -67,7 +68,7 @@ pub(crate) const EVENTS_ROUTE: &str = "/events";
             body = Accepted,
         ),
         PostProblems,
-        super::KeyProblems,
+        KeyProblems,
     ),
 )]
 pub(crate) async fn post_events(

@@ -15,6 +15,8 @@ use utoipa::{IntoParams, PartialSchema, ToSchema};
 
 use super::counts::read_with;
 use super::tenants::{self, PageParams};
+use crate::api::clock;
+use crate::api::openapi_types::{KeyProblems, ReadParams, ReadProblems, TenantParam};
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
@@ -34,7 +36,7 @@ use headcount_runtime::clock::now_ms;
     dead_code,
     reason = "used only for the OpenAPI description; `period` parses the parameters"
 )]
-pub(super) struct PeriodParams {
+pub(crate) struct PeriodParams {
     /// The beginning: a date in `tz`, or an instant. For events it must be on a quarter-hour; for
     /// meters it may be any millisecond.
     #[param(example = "2025-05-01")]
@@ -57,7 +59,7 @@ pub(super) struct PeriodParams {
 #[derive(IntoParams)]
 #[into_params(parameter_in = Query)]
 #[expect(dead_code, reason = "used only for the OpenAPI description")]
-pub(super) struct MeasureParams {
+pub(crate) struct MeasureParams {
     /// What to count; `distinct` by default.
     #[param(inline, nullable = false)]
     measure: Option<MeasureParam>,
@@ -201,11 +203,11 @@ pub(crate) struct UsagePage<'a> {
     get,
     path = "/items/{tenant}/usage",
     tag = "counts",
-    params(super::TenantParam, PeriodParams, MeasureParams, super::ReadParams),
+    params(TenantParam, PeriodParams, MeasureParams, ReadParams),
     responses(
         (status = 200, description = "The usage of the tenant.", body = UsageAnswer),
-        super::ReadProblems,
-        super::KeyProblems,
+        ReadProblems,
+        KeyProblems,
     ),
 )]
 pub(crate) async fn get_usage(
@@ -247,11 +249,11 @@ pub(crate) async fn get_usage(
     get,
     path = "/usage",
     tag = "counts",
-    params(PeriodParams, MeasureParams, PageParams, super::ReadParams),
+    params(PeriodParams, MeasureParams, PageParams, ReadParams),
     responses(
         (status = 200, description = "A page of tenants with their usage.", body = UsagePage),
-        super::ReadProblems,
-        super::KeyProblems,
+        ReadProblems,
+        KeyProblems,
     ),
 )]
 pub(crate) async fn get_all_usage(
@@ -294,7 +296,7 @@ pub(crate) async fn get_all_usage(
     app.large_answer(&grant, &answer)
 }
 
-pub(super) fn key_name(grant: &Grant) -> Option<String> {
+pub(crate) fn key_name(grant: &Grant) -> Option<String> {
     grant.key().map(|key| key.name.to_string())
 }
 
@@ -355,7 +357,7 @@ pub(super) fn schedule(params: &QueryParams) -> Result<Schedule, Problem> {
 }
 
 /// The same with any resolution.
-pub(super) fn schedule_at(
+pub(crate) fn schedule_at(
     resolution: Resolution,
     params: &QueryParams,
 ) -> Result<Schedule, Problem> {
@@ -364,7 +366,7 @@ pub(super) fn schedule_at(
 }
 
 /// The same with this `from`.
-pub(super) fn schedule_from(
+pub(crate) fn schedule_from(
     from: &str,
     resolution: Resolution,
     params: &QueryParams,
@@ -379,7 +381,7 @@ pub(super) fn schedule_from(
         zone: zone.as_ref().unwrap_or(&utc),
     };
     if asked.to.is_none() {
-        super::clock::check()?;
+        clock::check()?;
     }
     let now = (now_ms() / 1000) as i64;
     let schedule = match zone {

@@ -13,7 +13,8 @@ use serde::{Serialize, Serializer};
 use utoipa::{IntoParams, ToSchema};
 
 use super::meter_reads::{Held, MeterReads};
-use super::usage::schedule_from;
+use crate::api::ids::usage::schedule_from;
+use crate::api::openapi_types::{KeyProblems, ReadParams, ReadProblems, TenantParam};
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
@@ -38,7 +39,7 @@ const BEGINNING: &str = "1969-01-01";
 #[derive(IntoParams)]
 #[into_params(parameter_in = Query)]
 #[expect(dead_code, reason = "used only for the OpenAPI description")]
-pub(super) struct ListParams {
+pub(crate) struct ListParams {
     /// The beginning: a date in `tz`, or an instant. Without it, the list has no lower bound.
     #[param(nullable = false, example = "2025-05-01")]
     from: Option<String>,
@@ -207,11 +208,11 @@ fn list_of(
     get,
     path = "/items/{tenant}/readings",
     tag = "meters",
-    params(super::TenantParam, ListParams, super::ReadParams),
+    params(TenantParam, ListParams, ReadParams),
     responses(
         (status = 200, description = "A page of the tenant's readings.", body = ReadingsAnswer),
-        super::ReadProblems,
-        super::KeyProblems,
+        ReadProblems,
+        KeyProblems,
     ),
 )]
 pub(crate) async fn get_readings(

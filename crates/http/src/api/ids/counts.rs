@@ -9,6 +9,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use crate::api::openapi_types::{KeyProblems, ReadParams, ReadProblems, TenantParam};
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::{Problem, to_json};
@@ -119,11 +120,11 @@ pub(crate) fn read_with<'a, Q: Divide + ReplicaQuery>(
     get,
     path = COUNT_ROUTE,
     tag = "counts",
-    params(super::TenantParam, super::ReadParams),
+    params(TenantParam, ReadParams),
     responses(
         (status = 200, description = "The count of the tenant.", body = CountAnswer),
-        super::ReadProblems,
-        super::KeyProblems,
+        ReadProblems,
+        KeyProblems,
     ),
 )]
 pub(crate) async fn get_count(
@@ -176,7 +177,7 @@ pub(crate) async fn count(
             max_items = 1_000,
             example = json!(["asd"]),
         ),
-        super::ReadParams,
+        ReadParams,
     ),
     responses(
         (
@@ -194,8 +195,8 @@ pub(crate) async fn count(
             description = "Request line and headers are longer than 96 KiB. Split the tenants into \
                 several requests.",
         ),
-        super::ReadProblems,
-        super::KeyProblems,
+        ReadProblems,
+        KeyProblems,
     ),
 )]
 pub(crate) async fn get_counts(

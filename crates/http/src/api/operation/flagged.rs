@@ -8,6 +8,7 @@ use axum::extract::State;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use crate::api::openapi_types::KeyProblems;
 use crate::app::App;
 use crate::error::Problem;
 use crate::flagged::{Row, Viewer};
@@ -32,7 +33,7 @@ pub(crate) struct FlaggedAnswer {
     tag = "operation",
     responses(
         (status = 200, description = "The flagged items.", body = FlaggedAnswer),
-        super::KeyProblems,
+        KeyProblems,
     ),
 )]
 pub(crate) async fn get_flagged(

@@ -14,6 +14,8 @@ use serde::Serialize;
 use utoipa::{IntoParams, ToSchema};
 
 use super::gauges;
+use crate::api::clock;
+use crate::api::openapi_types::KeyProblems;
 use crate::app::App;
 use crate::error::{PROBLEM_JSON, Problem};
 use crate::request::params::{QueryParams, READY_PARAMS};
@@ -149,7 +151,7 @@ pub(crate) fn runs(app: &App) -> Result<(), Problem> {
 fn ready_for_writes(app: &App, counters: &[CounterInfo]) -> Result<(), Problem> {
     runs(app)?;
     if app.dates_items {
-        super::clock::check()?;
+        clock::check()?;
     }
     let log = app.coordinator.log_state();
     if !log.connected {
@@ -294,7 +296,7 @@ pub(crate) fn ends(end: &UnaskedEnd) -> Problem {
             body = String,
             content_type = "text/plain",
         ),
-        super::KeyProblems,
+        KeyProblems,
     ),
 )]
 pub(crate) async fn get_metrics(State(app): State<Arc<App>>) -> Response {

@@ -11,8 +11,11 @@ use serde::Serialize;
 use utoipa::{IntoResponses, ToSchema};
 
 use super::counts;
-use super::item_schema::{Item, ItemOrItems};
-use super::post::{Accepted, Post, Posted};
+use crate::api::openapi_types::{
+    HeldParam, IdParam, KeyProblems, ReadParams, ReadProblems, TenantParam,
+};
+use crate::api::post::item_schema::{Item, ItemOrItems};
+use crate::api::post::{Accepted, Post, Posted};
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::{PROBLEM_JSON, Problem};
@@ -28,7 +31,7 @@ pub(crate) const ITEMS_ROUTE: &str = "/items";
 /// The problems with which a post can be answered.
 #[derive(IntoResponses)]
 #[expect(dead_code, reason = "used only for the OpenAPI description")]
-pub(super) enum PostProblems {
+pub(crate) enum PostProblems {
     /// The body is not JSON or cannot be decompressed, or a parameter is invalid.
     #[response(status = 400, content_type = PROBLEM_JSON)]
     Unreadable(Problem),
@@ -110,7 +113,7 @@ pub(crate) struct ItemAnswer {
     path = ITEMS_ROUTE,
     tag = "items",
     params(
-        super::HeldParam,
+        HeldParam,
         FieldParams,
         (
             "partial" = Option<bool>,
@@ -138,7 +141,7 @@ pub(crate) struct ItemAnswer {
             body = Accepted,
         ),
         PostProblems,
-        super::KeyProblems,
+        KeyProblems,
     ),
 )]
 pub(crate) async fn post_items(
@@ -157,11 +160,11 @@ pub(crate) async fn post_items(
     get,
     path = "/items/{tenant}/ids/{id}",
     tag = "items",
-    params(super::TenantParam, super::IdParam, super::ReadParams),
+    params(TenantParam, IdParam, ReadParams),
     responses(
         (status = 200, description = "Whether the item is counted.", body = ItemAnswer),
-        super::ReadProblems,
-        super::KeyProblems,
+        ReadProblems,
+        KeyProblems,
     ),
 )]
 pub(crate) async fn get_item(

@@ -8,9 +8,10 @@ use axum::body::Body;
 use axum::extract::{RawQuery, State};
 use axum::http::HeaderMap;
 
-use super::item_schema::{Item, ItemOrItems};
 use super::items::PostProblems;
-use super::post::{Accepted, Post, Posted};
+use crate::api::openapi_types::{ChangeProblems, HeldParam, IdParam, KeyProblems, TenantParam};
+use crate::api::post::item_schema::{Item, ItemOrItems};
+use crate::api::post::{Accepted, Post, Posted};
 use crate::app::App;
 use crate::error::{PROBLEM_JSON, Problem};
 use crate::request::grant::Grant;
@@ -30,7 +31,7 @@ use headcount_parse::{ERASED, ItemError, ParseError};
     path = "/voids",
     tag = "taking back",
     params(
-        super::HeldParam,
+        HeldParam,
         FieldParams,
         (
             "partial" = Option<bool>,
@@ -57,7 +58,7 @@ use headcount_parse::{ERASED, ItemError, ParseError};
             body = Accepted,
         ),
         PostProblems,
-        super::KeyProblems,
+        KeyProblems,
     ),
 )]
 pub(crate) async fn post_voids(
@@ -76,7 +77,7 @@ pub(crate) async fn post_voids(
     delete,
     path = "/items/{tenant}/ids/{id}",
     tag = "taking back",
-    params(super::TenantParam, super::IdParam, super::HeldParam),
+    params(TenantParam, IdParam, HeldParam),
     responses(
         (status = 200, description = "The void is durable.", body = Accepted),
         (
@@ -85,8 +86,8 @@ pub(crate) async fn post_voids(
             body = Problem,
             content_type = PROBLEM_JSON,
         ),
-        super::ChangeProblems,
-        super::KeyProblems,
+        ChangeProblems,
+        KeyProblems,
     ),
 )]
 pub(crate) async fn void_item(
@@ -101,7 +102,7 @@ pub(crate) async fn void_item(
 }
 
 /// Adds an id to a group of voids.
-pub(super) async fn void_one(
+pub(crate) async fn void_one(
     app: &App,
     grant: &Grant,
     earlier: HeldTokens,

@@ -12,8 +12,9 @@ use serde::Serialize;
 use utoipa::{IntoParams, ToSchema};
 
 use super::meter_reads::{Held, MeterReads};
-use super::tenants::spans;
-use super::usage::{PeriodParams, schedule_at};
+use crate::api::ids::tenants::spans;
+use crate::api::ids::usage::{PeriodParams, schedule_at};
+use crate::api::openapi_types::{KeyProblems, ReadParams, ReadProblems, TenantParam};
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
@@ -261,11 +262,11 @@ impl<'a> Writer<'a> {
     get,
     path = "/items/{tenant}/meters/{meter}",
     tag = "meters",
-    params(super::TenantParam, MeterParam, PeriodParams, SelectionParams, super::ReadParams),
+    params(TenantParam, MeterParam, PeriodParams, SelectionParams, ReadParams),
     responses(
         (status = 200, description = "The meter of the tenant.", body = MeterAnswer),
-        super::ReadProblems,
-        super::KeyProblems,
+        ReadProblems,
+        KeyProblems,
     ),
 )]
 pub(crate) async fn get_meter(
@@ -329,11 +330,11 @@ pub(crate) async fn get_meter(
     get,
     path = "/meters/{meter}",
     tag = "meters",
-    params(MeterParam, PeriodParams, SelectionParams, RunParams, super::ReadParams),
+    params(MeterParam, PeriodParams, SelectionParams, RunParams, ReadParams),
     responses(
         (status = 200, description = "A page of tenants with their meter.", body = MeterRun),
-        super::ReadProblems,
-        super::KeyProblems,
+        ReadProblems,
+        KeyProblems,
     ),
 )]
 pub(crate) async fn get_meter_run(
@@ -427,11 +428,11 @@ async fn read_run(
     get,
     path = "/items/{tenant}/meters",
     tag = "meters",
-    params(super::TenantParam, super::ReadParams),
+    params(TenantParam, ReadParams),
     responses(
         (status = 200, description = "The meters of the tenant.", body = MetersAnswer),
-        super::ReadProblems,
-        super::KeyProblems,
+        ReadProblems,
+        KeyProblems,
     ),
 )]
 pub(crate) async fn get_meters(
@@ -474,12 +475,12 @@ pub(crate) async fn get_meters(
             max_length = 256,
             description = "Only the meters of tenants with this prefix.",
         ),
-        super::ReadParams,
+        ReadParams,
     ),
     responses(
         (status = 200, description = "The meters of the tenants.", body = AllMetersAnswer),
-        super::ReadProblems,
-        super::KeyProblems,
+        ReadProblems,
+        KeyProblems,
     ),
 )]
 pub(crate) async fn get_all_meters(

@@ -8,6 +8,7 @@ use axum::extract::State;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use crate::api::openapi_types::KeyProblems;
 use crate::app::App;
 use crate::error::{PROBLEM_JSON, Problem};
 use crate::request::grant::Grant;
@@ -58,7 +59,7 @@ pub(crate) struct GrowingTenant {
             body = Problem,
             content_type = PROBLEM_JSON,
         ),
-        super::KeyProblems,
+        KeyProblems,
     ),
 )]
 pub(crate) async fn get_growing(

@@ -13,6 +13,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use utoipa::{IntoParams, ToSchema};
 
 use super::counts::{TenantCount, read_with, row};
+use crate::api::openapi_types::{KeyProblems, ReadParams, ReadProblems};
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
@@ -89,11 +90,11 @@ pub(crate) struct TenantsAnswer {
     get,
     path = "/tenants",
     tag = "counts",
-    params(PageParams, super::ReadParams),
+    params(PageParams, ReadParams),
     responses(
         (status = 200, description = "A page of tenants.", body = TenantsAnswer),
-        super::ReadProblems,
-        super::KeyProblems,
+        ReadProblems,
+        KeyProblems,
     ),
 )]
 pub(crate) async fn get_tenants(
@@ -258,7 +259,7 @@ async fn is_listed(
 }
 
 /// The tenants with a prefix that a request may name, ascending.
-pub(super) fn spans(grant: &Grant, prefix: &str) -> Vec<TenantSpan> {
+pub(crate) fn spans(grant: &Grant, prefix: &str) -> Vec<TenantSpan> {
     let Some(key) = grant.restricted() else {
         return vec![TenantSpan::Prefix(prefix.to_owned())];
     };

@@ -9,6 +9,7 @@ use axum::extract::State;
 use serde::Serialize;
 use utoipa::{IntoParams, ToSchema};
 
+use crate::api::openapi_types::{ChangeProblems, KeyProblems};
 use crate::app::App;
 use crate::error::{PROBLEM_JSON, Problem};
 use crate::request::grant::Grant;
@@ -71,8 +72,8 @@ pub(crate) struct PurgingCounter {
     params(PurgeParams),
     responses(
         (status = 200, description = "The counters were asked.", body = PurgeAnswer),
-        super::ChangeProblems,
-        super::KeyProblems,
+        ChangeProblems,
+        KeyProblems,
     ),
 )]
 pub(crate) async fn post_purge(
@@ -107,7 +108,7 @@ pub(crate) async fn post_purge(
             body = Problem,
             content_type = PROBLEM_JSON,
         ),
-        super::KeyProblems,
+        KeyProblems,
     ),
 )]
 pub(crate) async fn get_purge(

@@ -9,6 +9,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::usage::{PeriodParams, key_name, read_one, schedule};
+use crate::api::openapi_types::{KeyProblems, ReadParams, ReadProblems, TenantParam};
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
@@ -75,11 +76,11 @@ pub(crate) struct CohortsAnswer<'a> {
     get,
     path = "/items/{tenant}/cohorts",
     tag = "counts",
-    params(super::TenantParam, PeriodParams, super::ReadParams),
+    params(TenantParam, PeriodParams, ReadParams),
     responses(
         (status = 200, description = "The cohorts of the tenant.", body = CohortsAnswer),
-        super::ReadProblems,
-        super::KeyProblems,
+        ReadProblems,
+        KeyProblems,
     ),
 )]
 pub(crate) async fn get_cohorts(

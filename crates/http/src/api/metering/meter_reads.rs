@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::counts::read_with;
-use super::usage::key_name;
+use crate::api::ids::counts::read_with;
+use crate::api::ids::usage::key_name;
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
@@ -101,7 +101,7 @@ fn too_many_values(tenant: &TenantName, next: Option<PageEnd>) -> Problem {
 }
 
 /// Why lists and periods between any instants are refused, and what happens meanwhile.
-pub(super) fn older_format(app: &App) -> Option<String> {
+pub(crate) fn older_format(app: &App) -> Option<String> {
     let awaited = app.coordinator.awaited_for_lists()?;
     let remedy = if awaited.is_empty() {
         "That takes a few more seconds.".to_owned()

@@ -10,6 +10,7 @@ use serde::Serialize;
 use tokio::sync::Semaphore;
 use utoipa::{IntoParams, IntoResponses, ToSchema};
 
+use crate::api::openapi_types::{ChangeProblems, HeldParam, KeyProblems, TenantParam};
 use crate::app::App;
 use crate::error::{PROBLEM_JSON, Problem};
 use crate::request::grant::Grant;
@@ -28,7 +29,7 @@ static REOPENINGS: Semaphore = Semaphore::const_new(REOPENINGS_MAX);
 #[derive(IntoParams)]
 #[into_params(parameter_in = Query)]
 #[expect(dead_code, reason = "used only for the OpenAPI description")]
-pub(super) struct EraseParams {
+pub(crate) struct EraseParams {
     /// If `true`, nothing changes: the answer says whether the tenant is erased already, and
     /// whether its name could be reopened.
     #[param(nullable = false)]
@@ -40,14 +41,14 @@ pub(super) struct EraseParams {
 #[derive(IntoResponses)]
 #[response(status = 409, content_type = PROBLEM_JSON)]
 #[expect(dead_code, reason = "used only for the OpenAPI description")]
-pub(super) struct EraseConflict(Problem);
+pub(crate) struct EraseConflict(Problem);
 
 /// The service is a cluster (`in-cluster`), or an earlier request for this tenant has not ended
 /// (`reopening`).
 #[derive(IntoResponses)]
 #[response(status = 409, content_type = PROBLEM_JSON)]
 #[expect(dead_code, reason = "used only for the OpenAPI description")]
-pub(super) struct ReopenConflict(Problem);
+pub(crate) struct ReopenConflict(Problem);
 
 /// The response to an erasure, or to its dry run.
 #[derive(Debug, Serialize, ToSchema)]
@@ -95,12 +96,12 @@ pub(crate) struct ReopenAnswer {
     delete,
     path = "/tenants/{tenant}",
     tag = "taking back",
-    params(super::TenantParam, EraseParams, super::HeldParam),
+    params(TenantParam, EraseParams, HeldParam),
     responses(
         (status = 200, description = "The tenant's state.", body = EraseAnswer),
         EraseConflict,
-        super::ChangeProblems,
-        super::KeyProblems,
+        ChangeProblems,
+        KeyProblems,
     ),
 )]
 pub(crate) async fn erase_tenant(
@@ -140,12 +141,12 @@ pub(crate) async fn erase_tenant(
     delete,
     path = "/tenants/growing",
     tag = "taking back",
-    params(EraseParams, super::HeldParam),
+    params(EraseParams, HeldParam),
     responses(
         (status = 200, description = "The tenant's state.", body = EraseAnswer),
         EraseConflict,
-        super::ChangeProblems,
-        super::KeyProblems,
+        ChangeProblems,
+        KeyProblems,
     ),
 )]
 pub(crate) async fn erase_growing(
@@ -165,12 +166,12 @@ pub(crate) async fn erase_growing(
     post,
     path = "/tenants/{tenant}/reopen",
     tag = "taking back",
-    params(super::TenantParam),
+    params(TenantParam),
     responses(
         (status = 200, description = "The tenant takes items.", body = ReopenAnswer),
         ReopenConflict,
-        super::ChangeProblems,
-        super::KeyProblems,
+        ChangeProblems,
+        KeyProblems,
     ),
 )]
 pub(crate) async fn reopen_tenant(

@@ -1,0 +1,10 @@
+//! The routes for amounts: posting, voiding and listing readings, and reading meters.
+//!
+//! Invariant: every read goes through [`meter_reads`], which limits concurrency and memory.
+
+pub(crate) mod meter_reads;
+pub(crate) mod meters;
+pub(crate) mod reading_list;
+pub(crate) mod reading_lookup;
+pub(crate) mod readings;
+mod unknown_names;

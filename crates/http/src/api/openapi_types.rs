@@ -1,0 +1,140 @@
+//! Parameters and error responses that several routes share in the OpenAPI description.
+//!
+//! Invariant: these types only describe the API. The module `request` does the parsing.
+
+use utoipa::{IntoParams, IntoResponses};
+
+use crate::error::{PROBLEM_JSON, Problem};
+
+/// The problems with which any read can be answered.
+#[derive(IntoResponses)]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+pub(crate) enum ReadProblems {
+    /// A parameter is invalid.
+    #[response(status = 400, content_type = PROBLEM_JSON)]
+    Invalid(Problem),
+    /// No counter can answer in time, or too many reads are waiting. Retry.
+    #[response(status = 503, content_type = PROBLEM_JSON)]
+    Unavailable(Problem),
+}
+
+/// The problems with which a request that needs an API key can be answered, if the service has
+/// keys.
+#[derive(IntoResponses)]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+pub(crate) enum KeyProblems {
+    /// The API key is missing, wrong, revoked or expired.
+    #[response(status = 401, content_type = PROBLEM_JSON)]
+    Missing(Problem),
+    /// The API key does not allow this, or not for this tenant.
+    #[response(status = 403, content_type = PROBLEM_JSON)]
+    Forbidden(Problem),
+    #[response(
+        status = 429,
+        description = "The API key has used more than it may use in a second.",
+        content_type = PROBLEM_JSON,
+        headers(("Retry-After" = String, description = "Seconds to wait before the retry.")),
+    )]
+    Limited(Problem),
+}
+
+/// The problems with which a change that has no body can be answered.
+#[derive(IntoResponses)]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+pub(crate) enum ChangeProblems {
+    /// A parameter is invalid.
+    #[response(status = 400, content_type = PROBLEM_JSON)]
+    Invalid(Problem),
+    /// The request was rejected, has failed, or its outcome is unknown. Send it again.
+    #[response(status = 503, content_type = PROBLEM_JSON)]
+    Unavailable(Problem),
+}
+
+/// The tenant in a path.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Path)]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+pub(crate) struct TenantParam {
+    /// The tenant, percent-encoded.
+    #[param(
+        min_length = 1,
+        max_length = 256,
+        pattern = "^(?!\\.{1,2}$)[^\\u0000-\\u001f\\u007f-\\u009f]+$",
+        example = "asd"
+    )]
+    tenant: String,
+}
+
+/// An item's id.
+#[derive(utoipa::ToSchema)]
+#[schema(
+    min_length = 1,
+    max_length = 512,
+    pattern = "^(?!\\.{1,2}$)[^\\u0000-\\u001f\\u007f-\\u009f]+$"
+)]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+pub(super) struct IdText(String);
+
+/// The id in a path.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Path)]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+pub(crate) struct IdParam {
+    /// The item's id, percent-encoded.
+    #[param(inline, example = "5")]
+    id: IdText,
+}
+
+/// A token.
+#[derive(utoipa::ToSchema)]
+#[schema(min_length = 28, pattern = "^[A-Za-z0-9_,-]+$")]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+struct TokenText(String);
+
+/// The tokens that a write merges with its own.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Header)]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+pub(crate) struct HeldParam {
+    /// Up to 128 tokens of earlier writes, with commas between them. The response then has `after`:
+    /// fewer tokens that stand for these and for this write. It lacks that if one is invalid.
+    #[param(rename = "Headcount-After", nullable = false)]
+    after: Option<String>,
+}
+
+/// The options of a read.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Query)]
+#[expect(
+    dead_code,
+    reason = "used only for the OpenAPI description; `options` parses the parameters"
+)]
+pub(crate) struct ReadParams {
+    /// The `token` of a response to a post, a void or an erasure. An exact answer includes the
+    /// effect of that request. Up to 128 tokens can be given: repeat the parameter, or put commas
+    /// between them.
+    #[param(inline, nullable = false, max_items = 128)]
+    after: Option<Vec<TokenText>>,
+    /// What an answer must include to be exact. `session` (default): every item that this
+    /// coordinator acknowledged before, and nothing less than its earlier answers. `strong`: every
+    /// item that any coordinator acknowledged before. `eventual`: no requirement; the answer is
+    /// what is known immediately, and is never exact.
+    #[param(inline, nullable = false)]
+    consistency: Option<ConsistencyParam>,
+    /// Maximum time to wait for an exact answer, in milliseconds; 5,000 by default. After that, the
+    /// answer is what is known, with `exact` false; a `strong` read fails with 503.
+    #[param(minimum = 0, maximum = 30_000, nullable = false)]
+    timeout_ms: Option<u64>,
+}
+
+#[derive(utoipa::ToSchema)]
+#[schema(rename_all = "lowercase")]
+#[expect(
+    dead_code,
+    reason = "used only for the OpenAPI description; `options` parses the parameter"
+)]
+pub(crate) enum ConsistencyParam {
+    Session,
+    Strong,
+    Eventual,
+}
