@@ -1,6 +1,6 @@
 //! The state that the handlers of a coordinator share.
 //!
-//! Invariant: it does not change once the routes are made.
+//! Invariant: the configuration is immutable once the routes are built.
 
 use std::sync::Arc;
 
@@ -34,7 +34,7 @@ pub struct HttpLimits {
 pub struct App {
     pub(crate) coordinator: PartitionedCoordinator,
     pub(crate) limits: HttpLimits,
-    /// Whether items are taken as events of the present time.
+    /// Whether posted items become events, timestamped with the current time.
     pub(crate) dates_items: bool,
     /// Whether the ids of readings are kept as text, not only as hashes.
     pub(crate) keeps_reading_ids: bool,
@@ -47,9 +47,9 @@ pub struct App {
     pub(crate) backups: Option<Arc<Backups>>,
     /// The API keys that requests need, if there are any.
     pub(crate) keys: Keys,
-    /// What the broker refuses at the moment.
+    /// Returns the broker's current error, if any.
     pub(crate) refusal: BrokerRefusal,
-    /// The promise that the counters' queues do not keep.
+    /// A guarantee that the counters' queue type does not provide.
     pub(crate) caveat: Option<&'static str>,
     pub(crate) certificate: Option<Certificate>,
     pub(crate) render_metrics: Box<dyn Fn() -> String + Send + Sync>,
@@ -87,7 +87,7 @@ impl App {
         }
     }
 
-    /// Sets the promise that the counters' queues do not keep; `/counters` reports it.
+    /// Sets the note on a guarantee that the queue type does not provide; `/counters` reports it.
     #[must_use]
     pub fn with_caveat(self, caveat: Option<&'static str>) -> Self {
         Self { caveat, ..self }
@@ -102,7 +102,7 @@ impl App {
         }
     }
 
-    /// Sets the function that returns what the broker refuses; `/readyz` reports it.
+    /// Sets the callback that returns the broker's current error, for `/readyz`.
     #[must_use]
     pub fn with_refusal(
         self,
@@ -114,7 +114,7 @@ impl App {
         }
     }
 
-    /// Sets whether `POST /items` takes its items as events of the present time.
+    /// Sets whether `POST /items` turns items into events, timestamped with the current time.
     #[must_use]
     pub fn with_dated_items(self, dates_items: bool) -> Self {
         Self {
@@ -150,13 +150,14 @@ impl App {
             .max()
     }
 
-    /// Whether a tenant is erased, by all that reads have shown so far.
+    /// Whether a tenant is erased, as far as the coordinator has learned from reads.
     pub(crate) async fn is_erased(&self, tenant: &str) -> bool {
         let erased = self.coordinator.learn_erased().await;
         erased.is_some() && self.coordinator.is_erased(tenant)
     }
 
-    /// Creates a JSON response that may be large: a client that does not take it holds memory.
+    /// Creates a JSON response that counts against the memory budget if it is large, because a slow
+    /// client keeps the response in memory.
     pub(crate) fn large_answer(
         &self,
         grant: &Grant,
@@ -186,5 +187,5 @@ impl App {
     }
 }
 
-/// Returns what the broker refuses at the moment, if anything.
+/// A callback that returns the broker's current error, if any.
 pub(crate) type BrokerRefusal = Box<dyn Fn() -> Option<String> + Send + Sync>;

@@ -1,9 +1,9 @@
-//! `/internal/v1/backup`: streams a backup of the store of this node, and tells which stores
-//! make up the service.
+//! `/internal/v1/backup`: streams a backup of a store of this node, and lists the stores that make
+//! up the service.
 //!
-//! Invariant: only operators get a backup. They show the cluster's secret. If the node has none,
-//! they show a secret from a file that only the node's user can read: a connection from this
-//! machine proves nothing, because a proxy forwards the requests of strangers.
+//! Invariant: only operators get a backup. They authenticate with the cluster secret or, if the
+//! node has none, with a secret from a file that only the node's user can read. A local connection
+//! proves nothing, because a local proxy may forward anyone's requests.
 
 use std::io;
 use std::path::PathBuf;
@@ -34,7 +34,7 @@ use headcount_rpc::messages::{
 use headcount_rpc::{BackupRefused, BackupSource};
 use headcount_runtime::clock::now_ms;
 
-/// Limits on requests, which name at most as many runs as a store has.
+/// Request bodies are small: they list at most the runs of one store.
 const BODIES: BodyLimits = BodyLimits {
     body_bytes_max: 64 * 1024,
     bodies_bytes_max: 1024 * 1024,
@@ -46,18 +46,18 @@ pub type WriteSecret = Box<dyn Fn() -> io::Result<PathBuf> + Send + Sync>;
 
 /// Where a node keeps the time of the last complete backup, in milliseconds since the Unix epoch.
 pub trait LastBackup: Send + Sync {
-    /// When it began; `None` before the first.
+    /// When the last complete backup began; `None` if there was none.
     fn taken_at_ms(&self) -> Option<u64>;
 
-    /// Replaces that time.
+    /// Records when a newly completed backup began.
     fn record(&self, taken_at_ms: u64);
 }
 
-/// The secret that operators show.
+/// The secret with which operators authenticate.
 pub enum BackupSecret {
-    /// That of the cluster.
+    /// The cluster secret.
     OfCluster(ClusterSecret),
-    /// One of this node, and what writes it to its file.
+    /// A node-local secret, and the callback that writes the secret to its file.
     OfFile(ClusterSecret, WriteSecret),
 }
 
@@ -66,10 +66,10 @@ pub enum BackupSecret {
 pub struct BackupStore {
     /// The name of its counter.
     pub counter: String,
-    /// Whether it has one of several partitions. Then a request must name it, so that nobody takes
-    /// its backup for one of the cluster.
+    /// Whether the store holds one of several partitions. If so, a request must name the store, so
+    /// that its backup is not mistaken for a backup of the whole cluster.
     pub is_part: bool,
-    /// Its backups.
+    /// Produces the store's backups.
     pub source: Arc<dyn BackupSource>,
 }
 
@@ -80,7 +80,7 @@ pub struct BackupStores {
     plan: Arc<parking_lot::RwLock<Option<Describe>>>,
 }
 
-/// Tells what the stores of a node are part of now.
+/// A callback that builds the node's current [`BackupPlan`].
 type Describe = Box<dyn Fn() -> BackupPlan + Send + Sync>;
 
 impl From<Vec<BackupStore>> for BackupStores {
@@ -98,7 +98,7 @@ impl BackupStores {
         *self.stores.write() = stores;
     }
 
-    /// Sets what tells what they are part of.
+    /// Sets the callback that builds the [`BackupPlan`].
     pub fn describe(&self, plan: impl Fn() -> BackupPlan + Send + Sync + 'static) {
         *self.plan.write() = Some(Box::new(plan));
     }
@@ -124,7 +124,7 @@ pub struct Backups {
 }
 
 impl Backups {
-    /// Backups of the stores of this node, for those who know `secret`.
+    /// Serves backups of this node's stores to operators who know `secret`.
     #[must_use]
     pub fn of_stores(stores: impl Into<BackupStores>, secret: BackupSecret) -> Self {
         let (secret, write_secret) = match secret {
@@ -194,7 +194,7 @@ pub(crate) fn routes<S: Clone + Send + Sync + 'static>(
     table.merge(own, backups)
 }
 
-/// Tells operators on this machine where their secret is.
+/// Writes the node-local secret to its file, and returns the path for operators on this machine.
 async fn get_secret_file(State(backups): State<Arc<Backups>>) -> Result<Response, Problem> {
     let Source::Stores {
         write_secret: Some(write),
@@ -266,7 +266,8 @@ async fn back_up(
     Ok((headers, Body::from_stream(parts)).into_response())
 }
 
-/// Only the command knows whether all partitions have arrived, and were recounted.
+/// Records a completed backup. Only the `backup` command knows whether all partitions were received
+/// and recounted.
 async fn note_done(
     State(backups): State<Arc<Backups>>,
     headers: HeaderMap,
@@ -297,7 +298,7 @@ fn meant(
     )))
 }
 
-/// Names the counters that have everything.
+/// Responds with an error that refers the operator to the complete counters.
 async fn refer(State(backups): State<Arc<Backups>>) -> Problem {
     let Source::Cluster(coordinator) = &backups.source else {
         return Problem::not_found();

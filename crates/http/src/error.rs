@@ -45,8 +45,8 @@ pub(crate) struct Problem {
     status: u16,
     /// What happened, and what to do.
     detail: String,
-    /// Narrows the kind, for programs: `password-sent` if a request has a password in place of its
-    /// API key.
+    /// A machine-readable subtype: `password-sent` if a request has a password in place of an API
+    /// key.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false, value_type = String)]
     code: Option<Code>,
@@ -54,20 +54,20 @@ pub(crate) struct Problem {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     errors: Vec<ItemError>,
-    /// Only with 5xx: the id of the request in the log. It is the value of its header
-    /// `X-Request-Id`, or generated.
+    /// Only with 5xx: the request's id in the log. Taken from the `X-Request-Id` header, or
+    /// generated.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false, value_type = String)]
     request_id: Option<Box<str>>,
-    /// The header that the response has for this problem alone.
+    /// An extra response header that is specific to this problem.
     #[serde(skip)]
     header: Option<Box<(HeaderName, String)>>,
-    /// Whether the request was refused for whom it comes from, which operators see in the log.
+    /// Whether an access check rejected the request. Such rejections are logged for operators.
     #[serde(skip)]
     is_refusal: bool,
 }
 
-/// A case within a kind of problem, whose `type` must not change.
+/// A subtype of a problem. Distinguishes cases without changing the stable `type`.
 #[derive(Debug, Clone, Copy, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Code {
@@ -163,7 +163,7 @@ impl Problem {
         self
     }
 
-    /// Marks that the request was refused for whom it comes from.
+    /// Marks the problem as a failed access check, so that it is logged.
     pub(crate) fn refused(self) -> Self {
         Self {
             is_refusal: true,
@@ -179,7 +179,7 @@ impl Problem {
         }
     }
 
-    /// The problem of a key that has used too many `units`, and may go on after `wait`.
+    /// The 429 for an API key that has exceeded its rate of `units`, and may retry after `wait`.
     pub(crate) fn over_the_limit(name: &str, units: &str, wait: Duration) -> Self {
         let wait_s = wait.as_secs_f64().ceil().max(1.0).to_string();
         let detail = format!(
@@ -198,8 +198,8 @@ impl Problem {
         (kind.to_owned(), self.detail.clone())
     }
 
-    /// The problem of a content encoding, whose response lists the supported ones (RFC 9110
-    /// §15.5.16).
+    /// The 415 for an unsupported content encoding. The response lists the supported encodings (RFC
+    /// 9110 §15.5.16).
     pub(crate) fn unsupported_encoding(detail: &str) -> Self {
         Self {
             header: Some(Box::new((header::ACCEPT_ENCODING, ENCODINGS.to_owned()))),
@@ -207,7 +207,7 @@ impl Problem {
         }
     }
 
-    /// The problem of a write that has no items.
+    /// Converts the error of a write without items, such as an erasure or a purge.
     pub(crate) fn of_change(error: WriteError) -> Self {
         let detail = format!("The request was not completed: {error}. It is safe to resend it.");
         match error {

@@ -1,6 +1,6 @@
 //! What the dashboard shows: the last event, and the last hour of a node for its charts.
 //!
-//! Invariant: memory is bounded, and a rate is never negative, whatever restarts or is taken back.
+//! Invariant: memory is bounded, and rates are never negative, even after restarts and deletions.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
@@ -29,7 +29,7 @@ pub(crate) struct NodeSample {
     pub(crate) readings: Option<u64>,
     /// Each counter that answered.
     counters: Vec<CounterSample>,
-    /// The histogram of appends: upper bounds in seconds, and the number of appends up to each.
+    /// The histogram of append latency: upper bounds in seconds, with cumulative counts.
     appends: Vec<(f64, f64)>,
 }
 
@@ -40,27 +40,27 @@ struct CounterSample {
     name: String,
     items: u64,
     readings: Option<u64>,
-    /// Since it started.
+    /// Duplicates since the counter started.
     duplicates: u64,
     corrections: Option<u64>,
 }
 
-/// What happened between two readings. Rates are per second.
+/// The activity between two samples. Rates are per second.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
 pub(crate) struct Point {
     /// The end, in milliseconds since the Unix epoch.
     pub(crate) time_ms: u64,
     /// Items in posts that this node acknowledged, with duplicates.
     posted: f64,
-    /// New items and readings, whichever node got them, less the items taken back.
+    /// New items and readings across the cluster, minus voided and erased items.
     new: f64,
-    /// Items that had been counted before, whichever node got them.
+    /// Duplicate items across the cluster.
     duplicates: f64,
-    /// Changes to stored readings, whichever node got them.
+    /// Changes to stored readings across the cluster.
     corrections: f64,
-    /// Half of the appends took at most this long, in milliseconds; none if there were none.
+    /// The p50 append latency, in milliseconds; `None` without appends.
     append_p50_ms: Option<f64>,
-    /// 99 of 100 appends took at most this long, in milliseconds.
+    /// The p99 append latency, in milliseconds.
     append_p99_ms: Option<f64>,
 }
 
@@ -132,7 +132,8 @@ impl NodeSample {
             .collect();
         let items = self.items.zip(before.items);
         let new = items.map(|(now, before)| now.saturating_sub(before));
-        // A counter that returns may have items that were taken back meanwhile: they are not new.
+        // A counter that rejoins may still count items that were deleted meanwhile. They are not
+        // new.
         let new = new.min(self.growth(before, |counter| Some(counter.items)));
         let readings = self.readings.zip(before.readings);
         let readings = readings.map(|(now, before)| now.saturating_sub(before));
@@ -150,7 +151,8 @@ impl NodeSample {
         }
     }
 
-    /// How much a value has grown, by the counters of both readings at which it has not fallen.
+    /// The increase of `value` since `before`. Ignores counters that are missing from either
+    /// sample, or whose value has decreased.
     fn growth(&self, before: &Self, value: fn(&CounterSample) -> Option<u64>) -> Option<u64> {
         over_partitions(self.counters.iter().filter_map(|now| {
             let mut before = before.counters.iter();
@@ -164,8 +166,8 @@ impl NodeSample {
     }
 }
 
-/// The sum over all partitions. Every counter of a partition gets all of its items, so the one with
-/// the greatest number is enough. `None` if a partition has no number.
+/// Sums each partition's maximum, because the counters of a partition are replicas. Returns `None`
+/// if a partition has no value.
 fn over_partitions(values: impl Iterator<Item = (Option<Partition>, Option<u64>)>) -> Option<u64> {
     let mut greatest = BTreeMap::<_, Option<u64>>::new();
     for (partition, value) in values {
@@ -176,8 +178,8 @@ fn over_partitions(values: impl Iterator<Item = (Option<Partition>, Option<u64>)
     sum.filter(|_| !greatest.is_empty())
 }
 
-/// The time within which `part` of the appends ended, in milliseconds. Within a bucket they are
-/// taken as evenly spread, as Prometheus does (`histogram_quantile`).
+/// The quantile `part` of a histogram, in milliseconds. Interpolates linearly within a bucket, like
+/// Prometheus's `histogram_quantile`.
 fn quantile_ms(buckets: &[(f64, f64)], part: f64) -> Option<f64> {
     let (_, all) = buckets.last().filter(|(_, all)| *all > 0.0)?;
     let rank = all * part;
@@ -193,7 +195,7 @@ fn quantile_ms(buckets: &[(f64, f64)], part: f64) -> Option<f64> {
     None
 }
 
-/// What the dashboard shows, and who looks at it.
+/// The dashboard's event channel and chart history.
 #[derive(Debug)]
 pub(crate) struct Live {
     /// The last event; empty before the first one.

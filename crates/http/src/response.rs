@@ -1,6 +1,6 @@
-//! Responses with a body of one buffer, as most routes give them.
+//! Fully buffered responses, which most routes return.
 //!
-//! Invariant: a response that is made here has its `Content-Type`.
+//! Invariant: every response built here has a `Content-Type`.
 
 use axum::body::Body;
 use axum::http::{HeaderValue, Response, header};

@@ -1,7 +1,7 @@
-//! The declaration of routes: each with its handler, and with what a request for it must show.
+//! Declares routes, each with its handler and the credentials that it requires.
 //!
-//! Invariant: a node answers only routes of a [`RouteTable`], and none gets in without its access
-//! rule. The router, the check of keys and the fast path all come from that one declaration.
+//! Invariant: a node serves only the routes in a [`RouteTable`], and no route can be added without
+//! an access rule. The router, the key check and the fast path all derive from this one table.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +28,7 @@ pub(crate) enum Fast {
     Count,
 }
 
-/// What is known of a route before the router sees its request.
+/// The properties of a route that are needed before the router runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Route {
     pub(crate) needed: Needed,
@@ -46,7 +46,7 @@ pub(crate) struct RouteTable<S> {
 }
 
 impl<S: Clone + Send + Sync + 'static> RouteTable<S> {
-    /// A table without routes. Described ones are added to `description`.
+    /// Creates an empty table. Public routes are documented in `description` as they are added.
     pub(crate) fn new(description: OpenApi) -> Self {
         Self {
             router: OpenApiRouter::with_openapi(description),
@@ -54,12 +54,12 @@ impl<S: Clone + Send + Sync + 'static> RouteTable<S> {
         }
     }
 
-    /// Adds routes of the public API, which have their methods and paths at their handlers.
+    /// Adds public routes. Their methods and paths come from the handlers' `#[utoipa::path]`.
     pub(crate) fn described(self, needed: Needed, routes: UtoipaMethodRouter<S>) -> Self {
         self.add_described(Route { needed, fast: None }, routes)
     }
 
-    /// Adds such a route, which also takes the fast path.
+    /// Adds a public route that the fast path serves too.
     pub(crate) fn fast(self, needed: Needed, fast: Fast, route: UtoipaMethodRouter<S>) -> Self {
         let fast = Some(fast);
         self.add_described(Route { needed, fast }, route)
@@ -84,7 +84,7 @@ impl<S: Clone + Send + Sync + 'static> RouteTable<S> {
         self
     }
 
-    /// Adds a route that the description does not have.
+    /// Adds a route that is not in the OpenAPI description.
     pub(crate) fn plain<T: 'static>(
         self,
         needed: Needed,
@@ -96,7 +96,7 @@ impl<S: Clone + Send + Sync + 'static> RouteTable<S> {
         self.add(needed, method, path, handler)
     }
 
-    /// Adds a route whose requests show the cluster's secret instead of an API key.
+    /// Adds a route that is authenticated by the cluster secret instead of an API key.
     pub(crate) fn signed<T: 'static>(
         self,
         guard: &Guard,
@@ -170,8 +170,8 @@ impl RouteIndex {
         }
         match route_of(&Method::GET) {
             Some(route) if method == Method::HEAD => only(route.needed),
-            // A browser sends `OPTIONS` without a key. Nodes and operators have none either, and
-            // must learn that a node lacks their route.
+            // Browsers send `OPTIONS` without an API key. Nodes and operators have no key either,
+            // and must be able to find out that this node lacks a route.
             _ if method == Method::OPTIONS || path.starts_with(INTERNAL) => only(Needed::Nothing),
             _ => only(Needed::Any),
         }

@@ -1,12 +1,12 @@
-//! How many reads of usage one share may have in progress at a coordinator.
+//! Limits a coordinator's concurrent usage reads per [`Share`], such as an API key or a tenant.
 //!
-//! Invariant: a read waits here only for reads of its own share, unless it needs much memory and
-//! other shares hold that.
+//! Invariant: a read queues here only behind reads of its own share, unless it needs a large amount
+//! of memory that other shares hold.
 //!
-//! On its way to a scan, a read needs permits that all reads share: for a barrier, for a request to
-//! a counter, for a wait there, for the disk. This limit is at most half of each of theirs. The
-//! scans themselves are shared out by the counters, which alone know whether one is long. Reads of
-//! totals need no scan, and have a few permits of their own, so that they wait behind none.
+//! A read also takes permits from global pools: for a barrier, for a request to a counter, for
+//! waiting there, and for the disk. The limit here is at most half of each pool. The counters
+//! schedule the scans themselves, because only a counter knows whether a scan is long. Reads of
+//! totals need no scan, and have separate permits so that they never queue behind scans.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -22,17 +22,17 @@ use headcount_coordinator::{ReadError, ReadOptions};
 use headcount_model::Measure;
 use headcount_rpc::Share;
 
-/// The most reads of usage of one share that are in progress. Each further one has a connection,
-/// and waits.
+/// Maximum number of concurrent scanning reads per share. Further reads wait, each holding a
+/// connection.
 const SHARE_READS_MAX: usize = 32;
 
-/// The same for reads of totals, which take milliseconds.
+/// The corresponding limit for reads of totals, which take milliseconds.
 const SHARE_TOTALS_MAX: usize = 8;
 
-/// The most memory that the large reads of one share build, in bytes. All shares have twice that.
+/// Maximum memory for the large reads of one share, in bytes. The global limit is twice as much.
 pub(crate) const SHARE_BYTES_MAX: usize = 64 << 20;
 
-/// The longest such wait.
+/// Maximum wait for a permit.
 const WAIT_MAX: Duration = Duration::from_millis(TIMEOUT_MS_MAX);
 
 /// Which permits a read takes.
@@ -68,7 +68,7 @@ impl Default for UsageReads {
     }
 }
 
-/// Waits for so many permits, and takes that time off the timeout of the read.
+/// Acquires `count` permits, and deducts the wait from the read's timeout.
 async fn acquire(
     permits: Arc<Semaphore>,
     count: u32,
@@ -94,8 +94,8 @@ impl UsageReads {
         acquire(self.of(share), 1, options).await
     }
 
-    /// Waits for memory: that of `share`, then that of all. A read that needs more than a share has
-    /// runs alone in it.
+    /// Reserves memory from the budget of `share`, then from the global budget. A read that needs
+    /// more than a share's budget takes that whole budget.
     pub(crate) async fn reserve(
         &self,
         share: Share,

@@ -1,10 +1,10 @@
-//! The routes below `/tenant`, which take their names from the query.
+//! The routes under `/tenant`, which take tenant, id and meter from the query string.
 //!
-//! Invariant: each answers as its twin with the names in the path does.
+//! Invariant: each route responds exactly like its counterpart with path parameters.
 //!
-//! A proxy may decode and normalize a path, so that `%2Facme` arrives as `acme`. It leaves a query
-//! as it is, and if it drops one, these routes refuse the request. Counts and voids have such
-//! routes anyway: `GET /counts` and `POST /voids`.
+//! A proxy may decode and normalize a path, so that `%2Facme` arrives as `acme`. Proxies leave the
+//! query string unchanged, and if a proxy drops it, these routes reject the request. Counts and
+//! voids need no alias, because `GET /counts` and `POST /voids` have no names in the path.
 
 use std::sync::Arc;
 
@@ -132,7 +132,7 @@ pub(crate) async fn get_cohorts_by_query(
     get_cohorts(app, caller, grant, PathParams(query.take("tenant")?), query).await
 }
 
-/// Returns what counts of a reading, for names that a proxy would change in a path.
+/// Returns the effective values of a reading, for names that a proxy would change in a path.
 ///
 /// This is `GET /items/{tenant}/readings/{id}`.
 #[utoipa::path(
@@ -141,7 +141,7 @@ pub(crate) async fn get_cohorts_by_query(
     tag = "meters",
     params(TenantQuery, IdQuery, ReadParams),
     responses(
-        (status = 200, description = "What counts of the id.", body = ReadingAnswer),
+        (status = 200, description = "The effective values.", body = ReadingAnswer),
         ReadProblems,
         KeyProblems,
     ),
@@ -258,7 +258,7 @@ pub(crate) async fn erase_by_query(
     .await
 }
 
-/// Gives the name of an erased tenant back, for names that a proxy would change in a path.
+/// Reopens an erased tenant, for names that a proxy would change in a path.
 ///
 /// This is `POST /tenants/{tenant}/reopen`.
 #[utoipa::path(
@@ -267,7 +267,7 @@ pub(crate) async fn erase_by_query(
     tag = "taking back",
     params(TenantQuery),
     responses(
-        (status = 200, description = "The tenant takes items.", body = ReopenAnswer),
+        (status = 200, description = "The tenant accepts items.", body = ReopenAnswer),
         ReopenConflict,
         ChangeProblems,
         KeyProblems,

@@ -1,7 +1,7 @@
-//! Whether the node's clock is fit to date anything.
+//! A plausibility check of the node's clock.
 //!
-//! Invariant: a clock that shows a time before this release dates nothing, and judges no time as
-//! ahead. Such a request gets 503, so that its sender keeps it.
+//! Invariant: a clock that shows a time before this release is never used to timestamp items, or to
+//! reject a timestamp as being in the future. Such requests get 503, so that the sender retries.
 
 use jiff::Timestamp;
 
@@ -11,7 +11,7 @@ use headcount_runtime::clock::now_ms;
 /// The first day of the month of this release, 2026-12-01, in milliseconds since the Unix epoch.
 const RELEASED_MS: u64 = 1_796_083_200_000;
 
-/// Refuses if the clock is certainly wrong.
+/// Fails if the clock shows a time before this release.
 pub(super) fn check() -> Result<(), Problem> {
     match now_ms() {
         RELEASED_MS.. => Ok(()),

@@ -46,18 +46,18 @@ use crate::route_table::RouteTable;
 )]
 pub(crate) struct Description;
 
-/// What the page may load, and who may show it in a frame (Content Security Policy, level 3). The
-/// page sets styles by itself, and has its icons in `data:` URLs.
+/// The page's Content Security Policy (level 3). Swagger UI needs inline styles, and `data:` URLs
+/// for its icons.
 const POLICY: HeaderValue = HeaderValue::from_static(
     "default-src 'none'; script-src 'self'; style-src 'self' 'unsafe-inline'; \
      img-src 'self' data:; connect-src 'self'; base-uri 'none'; form-action 'none'; \
      frame-ancestors 'none'",
 );
 
-/// The address of the page is nobody else's business: it may have a tenant's name.
+/// Keeps the page's URL out of `Referer` headers, because the URL may contain a tenant's name.
 pub(crate) const NO_REFERRER: HeaderValue = HeaderValue::from_static("no-referrer");
 
-/// How requests show an API key.
+/// Adds the bearer scheme for API keys to the description.
 struct KeyScheme;
 
 impl Modify for KeyScheme {
@@ -85,8 +85,9 @@ pub(crate) fn routes(mut table: RouteTable<Arc<App>>) -> RouteTable<Arc<App>> {
         .plain(open, Method::GET, "/docs/{*path}", named)
 }
 
-/// The description, with JSON as the first media type of each body: generated clients send only the
-/// first. utoipa sorts them by name, so JSON is written under a name that comes before all others.
+/// Serializes the description with JSON as the first media type of each body, because generated
+/// clients send only the first. utoipa sorts media types by name, so JSON temporarily gets a name
+/// that sorts first.
 fn to_json(mut description: openapi::OpenApi) -> String {
     const NAME: &str = "application/json";
     const FIRST: &str = "!application/json";
@@ -101,19 +102,21 @@ fn to_json(mut description: openapi::OpenApi) -> String {
                 .extend(json.map(|content| (FIRST.to_owned(), content)));
         }
     }
-    // Their own method: serializing here would compile all of their types' code again.
+    // Use utoipa's method: calling serde here would instantiate the serializers of all its types
+    // again.
     let text = description.to_json().unwrap_or_default();
     text.replace(FIRST, NAME)
 }
 
-/// A file of the page.
+/// Serves a file of Swagger UI.
 fn file(path: &str) -> Result<Response, Problem> {
     let config = Arc::new(Config::from("../openapi.json").validator_url("none"));
     match utoipa_swagger_ui::serve(path, config) {
         Ok(Some(file)) => {
             let kind = HeaderValue::from_str(&file.content_type)
                 .unwrap_or(HeaderValue::from_static("application/octet-stream"));
-            // The files are in the program: a client that reads nothing takes no copy.
+            // The files are embedded in the binary. Borrow them, so that a stalled client holds no
+            // copy.
             let bytes = match file.bytes {
                 Cow::Borrowed(bytes) => Bytes::from_static(bytes),
                 Cow::Owned(bytes) => Bytes::from(bytes),

@@ -6,7 +6,7 @@ use utoipa::{IntoParams, IntoResponses};
 
 use crate::error::{PROBLEM_JSON, Problem};
 
-/// The problems with which any read can be answered.
+/// The error responses of every read.
 #[derive(IntoResponses)]
 #[expect(dead_code, reason = "used only for the OpenAPI description")]
 pub(crate) enum ReadProblems {
@@ -18,8 +18,7 @@ pub(crate) enum ReadProblems {
     Unavailable(Problem),
 }
 
-/// The problems with which a request that needs an API key can be answered, if the service has
-/// keys.
+/// The error responses of every route that needs an API key, if the service has keys.
 #[derive(IntoResponses)]
 #[expect(dead_code, reason = "used only for the OpenAPI description")]
 pub(crate) enum KeyProblems {
@@ -31,14 +30,14 @@ pub(crate) enum KeyProblems {
     Forbidden(Problem),
     #[response(
         status = 429,
-        description = "The API key has used more than it may use in a second.",
+        description = "The API key has exceeded its rate limit.",
         content_type = PROBLEM_JSON,
         headers(("Retry-After" = String, description = "Seconds to wait before the retry.")),
     )]
     Limited(Problem),
 }
 
-/// The problems with which a change that has no body can be answered.
+/// The error responses of a write without a body.
 #[derive(IntoResponses)]
 #[expect(dead_code, reason = "used only for the OpenAPI description")]
 pub(crate) enum ChangeProblems {
@@ -96,8 +95,9 @@ struct TokenText(String);
 #[into_params(parameter_in = Header)]
 #[expect(dead_code, reason = "used only for the OpenAPI description")]
 pub(crate) struct HeldParam {
-    /// Up to 128 tokens of earlier writes, with commas between them. The response then has `after`:
-    /// fewer tokens that stand for these and for this write. It lacks that if one is invalid.
+    /// Up to 128 comma-separated tokens of earlier writes. The response then includes `after`: a
+    /// merged list of tokens that covers the earlier writes and this write. If a token is invalid,
+    /// `after` is omitted.
     #[param(rename = "Headcount-After", nullable = false)]
     after: Option<String>,
 }
@@ -107,7 +107,7 @@ pub(crate) struct HeldParam {
 #[into_params(parameter_in = Query)]
 #[expect(
     dead_code,
-    reason = "used only for the OpenAPI description; `options` parses the parameters"
+    reason = "used only for the OpenAPI description; `QueryParams` parses the parameters"
 )]
 pub(crate) struct ReadParams {
     /// The `token` of a response to a post, a void or an erasure. An exact answer includes the
@@ -131,7 +131,7 @@ pub(crate) struct ReadParams {
 #[schema(rename_all = "lowercase")]
 #[expect(
     dead_code,
-    reason = "used only for the OpenAPI description; `options` parses the parameter"
+    reason = "used only for the OpenAPI description; `QueryParams` parses the parameter"
 )]
 pub(crate) enum ConsistencyParam {
     Session,

@@ -22,7 +22,7 @@ use headcount_runtime::clock::within;
 /// Maximum number of bodies that are decompressed concurrently; others wait.
 const UNPACKING_MAX: usize = 4;
 
-/// How many of them may be of one client, so that its further bodies wait behind those of others.
+/// The per-client limit, so that one client's backlog cannot starve other clients.
 const CLIENT_UNPACKING_MAX: usize = UNPACKING_MAX / 2;
 
 /// Maximum memory that a zstd frame may require, in bytes. RFC 9659 sets this limit for the content
@@ -35,7 +35,7 @@ const FIRST_BYTES: usize = 64 * 1024;
 /// The permits for concurrent decompression.
 pub(crate) struct Decompressors {
     all: Arc<Semaphore>,
-    /// The permits of each client that has or waits for one.
+    /// The semaphore of each client that holds or awaits a permit.
     clients: Mutex<HashMap<Client, Weak<Semaphore>>>,
 }
 
@@ -329,7 +329,7 @@ mod tests {
         );
         let mut later = frame.clone();
         later[4] |= 1 << 3;
-        // It states that it has no content, and has a block that repeats a byte 27 times.
+        // A frame that declares a content size of 0, but has a block that repeats a byte 27 times.
         let empty = b"\x28\xb5\x2f\xfd\x80\0\0\0\0\0\xdb\0\0\0".to_vec();
         frame[5] += 1;
         for bad in [frame, empty, later] {

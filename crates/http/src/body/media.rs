@@ -18,7 +18,7 @@ const LINES: [&str; 6] = [
     "x-jsonlines",
 ];
 
-/// What the media types of all formats of CloudEvents begin with.
+/// The common prefix of all CloudEvents media types.
 const CLOUD_EVENTS: &str = "application/cloudevents";
 
 /// The compression of a body.
@@ -91,7 +91,7 @@ pub(crate) fn of_events(headers: &HeaderMap) -> Result<EventMedia, Problem> {
     Ok(EventMedia::Body(dated, packing))
 }
 
-/// What follows [`CLOUD_EVENTS`] in a media type that begins so, without its parameters.
+/// Strips the prefix [`CLOUD_EVENTS`] and any parameters from a media type; `None` for other types.
 fn after_cloud_events(kind: &HeaderValue) -> Option<&[u8]> {
     let name = kind.as_bytes().split(|byte| *byte == b';').next()?;
     let (beginning, rest) = name.trim_ascii().split_at_checked(CLOUD_EVENTS.len())?;

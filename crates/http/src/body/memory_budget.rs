@@ -1,7 +1,7 @@
 //! The memory that all request bodies share.
 //!
-//! Invariant: bodies of one client that are large or wait never take all of it, and a part is kept
-//! for small bodies: a client that sends bodies slowly does not keep others from posting.
+//! Invariant: one client's large or waiting bodies never use the whole budget, and a reserve is
+//! kept for small bodies. So a slow client cannot block the posts of other clients.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -14,20 +14,20 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Maximum size of a small body, in bytes.
 pub(crate) const SMALL_BYTES: usize = 64 * 1024;
-/// The part of the memory that is kept for small bodies.
+/// Divisor of the budget: the fraction that is reserved for small bodies.
 const SMALL_PART: usize = 16;
-/// The part of the memory that large bodies of one client may take.
+/// Divisor of the budget: the fraction that one client's large bodies may use.
 const CLIENT_PART: usize = 2;
-/// The part that its small bodies may take in addition while they wait.
+/// Divisor of the budget: the extra fraction that one client's small bodies may use while waiting.
 const WAITING_PART: usize = 8;
 
-/// Whom a request comes from, as far as shares are concerned.
+/// The identity to which per-client limits apply.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub(crate) enum Client {
     /// Another node.
     #[default]
     Trusted,
-    /// Whoever uses the socket file, which may be a proxy.
+    /// Any client of the Unix socket, possibly a proxy.
     Socket,
     /// The machine, or the proxy, that has this address.
     Address(IpAddr),
@@ -35,8 +35,8 @@ pub(crate) enum Client {
     Key([u8; 32]),
 }
 
-/// The part of an address that one client has: usually it can use all addresses of an IPv6 network
-/// with a prefix of 64 bits (RFC 6177).
+/// Truncates an IPv6 address to its /64 network, because one client usually controls the whole
+/// network (RFC 6177).
 pub(crate) fn network(address: IpAddr) -> IpAddr {
     match address {
         IpAddr::V6(address) => IpAddr::V6(Ipv6Addr::from_bits(address.to_bits() >> 64 << 64)),
@@ -44,17 +44,17 @@ pub(crate) fn network(address: IpAddr) -> IpAddr {
     }
 }
 
-/// The memory.
+/// The budget: a general pool, a reserve for small bodies, and per-client quotas.
 #[derive(Debug)]
 pub(crate) struct MemoryBudget {
     all: Arc<Semaphore>,
     small: Arc<Semaphore>,
-    /// What bodies that wait must leave of `small`, in bytes.
+    /// How many bytes of `small` must be free for a body in that reserve to be allowed to wait.
     small_bytes_min: usize,
     shares: Arc<Shares>,
 }
 
-/// What each client holds with bodies that are large or wait, in bytes.
+/// The bytes that each client holds in large or waiting bodies.
 #[derive(Debug)]
 struct Shares {
     client_bytes_max: usize,
@@ -63,7 +63,7 @@ struct Shares {
 }
 
 impl MemoryBudget {
-    /// Divides `bytes_max` bytes for bodies of at most `body_bytes_max`.
+    /// Creates a budget of `bytes_max` bytes, for bodies of at most `body_bytes_max` each.
     pub(crate) fn new(bytes_max: usize, body_bytes_max: usize) -> Self {
         let bytes_max = bytes_max.min(Semaphore::MAX_PERMITS);
         let spare = bytes_max.saturating_sub(body_bytes_max);
@@ -90,8 +90,7 @@ impl MemoryBudget {
         }
     }
 
-    /// Reserves `bytes` more bytes for the body of `client` that has `permit`. Returns whether it
-    /// succeeded.
+    /// Grows `permit` by `bytes`, on behalf of `client`. Returns whether the memory was available.
     fn add(&self, permit: &mut BodyPermit, client: Client, bytes: usize) -> bool {
         let held = permit.bytes();
         let whole = held + bytes;
@@ -111,7 +110,8 @@ impl MemoryBudget {
 }
 
 impl Shares {
-    /// Makes the share of a body `bytes` large, if its client may hold that much.
+    /// Resizes a body's reservation to `bytes`. Returns `false` if that would exceed the client's
+    /// quota.
     fn add(
         self: &Arc<Self>,
         share: &mut Option<ClientReservation>,
@@ -180,7 +180,7 @@ impl BodyPermit {
         self.held.as_ref().map_or(0, |held| held.num_permits())
     }
 
-    /// Reserves `bytes` more bytes, in `budget` if there are none yet.
+    /// Reserves `bytes` more bytes from the permit's current pool, or from `budget` if it is empty.
     fn extend(&mut self, budget: &Arc<Semaphore>, bytes: usize) -> bool {
         let budget = self.held.as_ref().map_or(budget, |held| held.semaphore());
         let Some(more) = reserve(budget, bytes) else {
@@ -193,7 +193,7 @@ impl BodyPermit {
         true
     }
 
-    /// Reserves `bytes` bytes in `budget` instead of what it has.
+    /// Replaces the reservation with `bytes` bytes from `budget`.
     fn replace(&mut self, budget: &Arc<Semaphore>, bytes: usize) -> bool {
         let reserved = reserve(budget, bytes);
         let is_reserved = reserved.is_some();
@@ -213,8 +213,8 @@ impl BodyPermit {
         is_taken
     }
 
-    /// Whether the body may keep its memory while it waits. A small one counts towards the share of
-    /// its client only from then on: most are parsed at once.
+    /// Whether the body may keep its memory while waiting. A small body counts against its client's
+    /// quota only from this call on, because most small bodies are parsed immediately.
     pub(crate) fn may_wait(&mut self) -> bool {
         let (Some((budget, client)), Some(held)) = (&self.of, &self.held) else {
             return true;
@@ -226,8 +226,8 @@ impl BodyPermit {
                 .add(&mut self.share, *client, held.num_permits())
     }
 
-    /// Returns the same bytes. Large ones release the memory when they are sent or dropped, small
-    /// ones at once: each connection may have one.
+    /// Attaches the permit to a large buffer, until the buffer is sent or dropped. For a small
+    /// buffer the permit is released immediately, because every connection may hold one.
     pub(crate) fn hold(self, bytes: Bytes) -> Bytes {
         struct Held(
             Bytes,

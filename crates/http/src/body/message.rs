@@ -29,7 +29,7 @@ pub(crate) async fn receive<M: Message>(
         ));
     }
     let (body, _room) = bodies.receive(Client::Trusted, body).await?;
-    // The hash is signed, if the request is.
+    // A request's signature covers this hash, and thereby the body.
     let hash = headers.get(BODY_HEADER);
     if hash.is_some_and(|hash| hash.as_bytes() != body_hash(&body).as_bytes()) {
         return Err(Problem::unreadable_body(

@@ -36,10 +36,10 @@ pub struct BodyLimits {
     pub body_timeout: Duration,
 }
 
-/// The slowest pace at which a large body may arrive, in bytes for each third of its timeout:
-/// otherwise it would hold memory that others need.
+/// The minimum transfer rate of a large body, in bytes per window. A slower body would tie up
+/// memory that other requests need.
 const PACE_BYTES_MIN: usize = 10 * 1024;
-/// The parts of the timeout of a body over which the pace is measured.
+/// The number of windows into which the body timeout is divided to measure the transfer rate.
 const PACE_WINDOWS: u32 = 3;
 
 /// Receives bodies into the memory that they share.
@@ -48,12 +48,12 @@ pub(crate) struct Bodies {
     budget: Arc<MemoryBudget>,
 }
 
-/// The pace of a body that is waited for.
+/// Measures the transfer rate of a body that is still arriving.
 struct Pace {
     window: Duration,
-    /// When the present window ends; none before the first wait.
+    /// When the current window ends; `None` before the first wait.
     until: Option<Instant>,
-    /// What arrived in it.
+    /// The bytes received in the current window.
     bytes: usize,
 }
 
@@ -66,7 +66,7 @@ impl Bodies {
         Self { limits, budget }
     }
 
-    /// Reserves memory for bytes of `client` that exist already.
+    /// Charges `client` for `bytes` that are already in memory.
     pub(crate) fn reserve(&self, client: Client, bytes: usize) -> Result<BodyPermit, Problem> {
         let mut permit = self.budget.permit(client);
         if permit.take(bytes) {
@@ -117,7 +117,7 @@ impl Bodies {
         ))
     }
 
-    /// Reserves memory for each part when it arrives. Bytes that are only announced reserve none.
+    /// Collects the body. Reserves memory as each part arrives, not for the announced length.
     async fn gather<B>(&self, client: Client, mut body: B) -> Result<(Bytes, BodyPermit), Problem>
     where
         B: HttpBody<Data = Bytes, Error: Display> + Unpin,
@@ -126,7 +126,8 @@ impl Bodies {
         let mut whole = BytesMut::new();
         let mut permit = self.budget.permit(client);
         let mut pace = Pace::new(self.limits.body_timeout / PACE_WINDOWS);
-        // The end may be reported later than the last byte, which is no wait for the client.
+        // The end of the stream may be signalled after the last byte. That delay must not count as
+        // waiting for the client.
         while !body.is_end_stream() {
             let held = first.len() + whole.len();
             let frame = match body.frame().now_or_never() {
@@ -177,7 +178,7 @@ impl Pace {
         }
     }
 
-    /// Waits for the next part. Returns none if the body arrives too slowly.
+    /// Waits for the next frame. Returns `None` if the body arrives too slowly.
     async fn wait<B: HttpBody + Unpin>(
         &mut self,
         body: &mut B,

@@ -1,7 +1,7 @@
-//! Recognises a body that is not what its headers declare, to say so in its error.
+//! Detects a body whose format differs from its headers, and adds a hint to the error.
 //!
-//! Invariant: it only adds words to an error. The status and the accepted items stay the same, and
-//! a body without errors is never looked at.
+//! Invariant: only the error text changes, never the status or the accepted items. A body without
+//! errors is never inspected.
 
 use serde::de::IgnoredAny;
 
@@ -43,7 +43,7 @@ pub(crate) fn explain(
     }
 }
 
-/// What a body is and how to send it, if it is not `format`.
+/// Returns a hint on how to send `body`, if it looks like something other than `format`.
 fn hint(format: Format, body: &[u8]) -> Option<&'static str> {
     let text = body.strip_prefix(BYTE_ORDER_MARK.as_bytes());
     match text.unwrap_or(body).trim_ascii() {
@@ -56,10 +56,10 @@ fn hint(format: Format, body: &[u8]) -> Option<&'static str> {
     }
 }
 
-/// Tells the forms of JSON apart by the first value and what follows it.
+/// Distinguishes JSON from NDJSON by the first value and what follows.
 fn other_json(format: Format, json: &[u8]) -> Option<&'static str> {
     let is_array = json.starts_with(b"[");
-    // The usual large body with an invalid item is not read twice.
+    // Avoid a second parse in the common case: a large array with an invalid item.
     if is_array && format == Format::Json {
         return None;
     }

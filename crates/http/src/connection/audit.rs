@@ -1,8 +1,8 @@
-//! The audit log: what administrators and operators did, and who took something back.
+//! The audit log: the actions of administrators and operators, and all deletions.
 //!
-//! Invariant: each request that an administrator's key or the cluster's secret allowed has one
-//! line, whatever the log filter is. So has each use of the scope `delete`, also without keys. A
-//! line has no secret, no body and no id of a void.
+//! Invariant: every request that an admin key or the cluster secret authorized produces one line,
+//! regardless of the log filter. So does every use of the scope `delete`, even without API keys. A
+//! line never contains a secret, a body or a voided id.
 //!
 //! A line is a JSON object:
 //!
@@ -28,7 +28,7 @@ use serde::Serialize;
 
 use headcount_model::{TenantItems, item_count};
 
-/// Where the lines go.
+/// The audit log's file, if one is configured.
 #[derive(Debug, Clone, Default)]
 pub struct AuditLog(Option<PathBuf>);
 
@@ -44,14 +44,14 @@ pub(crate) struct Line<'l> {
     pub voids: Option<&'l Voids>,
 }
 
-/// The most tenants that a line names.
+/// Maximum number of tenants listed in a line.
 const TENANTS_MAX: usize = 100;
 
-/// What an acknowledged post has voided. Its response carries this to its line.
+/// A summary of an acknowledged post of voids. Reaches the audit log as a response extension.
 #[derive(Clone, Serialize)]
 pub(crate) struct Voids {
     ids: usize,
-    /// The ids of the first tenants.
+    /// The number of ids per tenant, for the first [`TENANTS_MAX`] tenants.
     tenants: BTreeMap<String, usize>,
 }
 
@@ -92,8 +92,8 @@ impl AuditLog {
         let written = serde_json::to_vec(line).map_err(io::Error::from);
         let written = written.and_then(|mut line| {
             line.push(b'\n');
-            // Opened for each line, so that the file can be moved away at any time. One write, so
-            // that lines of several processes do not mix.
+            // Reopen the file for each line, so that it can be rotated at any time. A single write
+            // keeps the lines of several processes from interleaving.
             open(path)?.write_all(&line)
         });
         if let Err(error) = written {
@@ -103,7 +103,7 @@ impl AuditLog {
     }
 }
 
-/// The path of a request that voids an id, as logs have it: an id may be personal data.
+/// If the request voids an id, returns its path with the id redacted: an id may be personal data.
 pub(crate) fn without_voided_id(parts: &Parts) -> Option<String> {
     let (tenant, rest) = parts.uri.path().strip_prefix("/items/")?.split_once('/')?;
     let (kind, _) = rest.split_once('/')?;

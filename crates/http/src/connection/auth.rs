@@ -1,9 +1,8 @@
 //! Authentication of requests to the internal endpoints of nodes.
 //!
-//! Invariant: if a secret is set, a request that does not prove to know it does not reach the
-//! handlers behind the guard, and the response proves that this node knows it too. Without a
-//! secret, all requests are allowed. Such a node listens only on loopback addresses, which the
-//! composition root checks.
+//! Invariant: if a secret is set, only requests that prove knowledge of the secret reach the
+//! guarded handlers, and the response proves the same for this node. Without a secret, all requests
+//! are allowed. Such a node listens only on loopback addresses, which the composition root checks.
 
 use std::sync::Arc;
 
@@ -26,8 +25,8 @@ use headcount_telemetry as telemetry;
 /// The paths that only operators use. The others are for nodes.
 const OPERATORS_PATHS: [&str; 3] = [BACKUP_PATH, BACKUP_PLAN_PATH, LOSS_PATH];
 
-/// Allows requests that are signed with the cluster's secret. While nodes that sign nothing may
-/// take part, those that show the secret are allowed too.
+/// Allows requests that are signed with the cluster secret. While the cluster may include older
+/// nodes that cannot sign, also accepts the secret as a bearer token.
 #[derive(Debug, Clone)]
 pub(crate) struct Guard(Option<Arc<Verifier>>);
 
@@ -37,14 +36,15 @@ impl Guard {
     pub(crate) fn new(secret: Option<ClusterSecret>) -> Self {
         let verifier = |secret| {
             let mut seed = [0; 16];
-            // Without random numbers, the node would not have started.
+            // The node would not have started if the random source failed.
             let _ = getrandom::fill(&mut seed);
             Arc::new(Verifier::new(secret, u128::from_le_bytes(seed)))
         };
         Self(secret.map(verifier))
     }
 
-    /// Rejects a request without proof. Returns what signs the response, if the request is signed.
+    /// Authenticates a request. For a signed request, returns the [`Exchange`] that signs the
+    /// response.
     fn check(&self, request: &Request) -> Result<Option<Exchange>, Problem> {
         let Some(verifier) = &self.0 else {
             return Ok(None);
@@ -72,7 +72,8 @@ impl Guard {
              commands of operators read from their cluster-secret-file.",
         );
         let problem = problem.with_challenge(verifier.challenge());
-        // The first request of a node that knows the secret is denied for its challenge.
+        // Not a failure worth logging: a legitimate node's first request lacks the current
+        // challenge.
         if denied == Denied::OtherChallenge {
             return Err(problem);
         }
@@ -99,13 +100,13 @@ pub(crate) async fn check(
         audited.answered(response.status());
     }
     match exchange {
-        // Only those are believed.
+        // Callers trust only successful responses, so errors need no signature.
         Some(exchange) if response.status().is_success() => sign(response, &exchange).await,
         _ => Ok(response),
     }
 }
 
-/// Signs a response: with its body, unless that is streamed.
+/// Signs a response. The signature covers the body, unless the body is streamed.
 async fn sign(response: Response, exchange: &Exchange) -> Result<Response, Problem> {
     let (mut parts, mut body) = response.into_parts();
     let mut whole = None;

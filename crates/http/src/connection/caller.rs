@@ -1,13 +1,12 @@
 //! The client of a connection. Detects whether it still waits for the response to its request.
 //!
-//! Invariant: watching a client consumes none of its input. A read ends when its client resets the
-//! connection. When its client closes its side, the read continues for at most [`HALF_CLOSED_MAX`],
-//! and is then answered with what is known.
+//! Invariant: watching a client consumes none of its input. A read is cancelled when the client
+//! resets the connection. After a half-close, the read continues for at most [`HALF_CLOSED_MAX`],
+//! and then returns what is known.
 //!
-//! The HTTP library does not check a connection while a request is being answered, and it allows a
-//! client to close its side after its request. So a client that is gone is detected only here. A
-//! read that waits for a client that is gone costs memory, a connection, and one of the limited
-//! number of waiting reads.
+//! hyper allows half-closed connections, and does not poll a connection while a request is being
+//! handled. So only this module detects a disconnect. An abandoned read would hold memory, a
+//! connection, and one of the limited slots for waiting reads.
 
 use std::net::IpAddr;
 use std::pin::pin;
@@ -33,12 +32,12 @@ use headcount_keys::{Keys, hide_keys};
 use headcount_net::Stream;
 use headcount_runtime::clock::now_ms;
 
-/// Maximum wait of a read after its client has closed its side. A client that has closed its socket
-/// looks the same.
+/// How long a read may wait after the client half-closes the connection. The server cannot
+/// distinguish a half-close from a closed socket.
 pub(crate) const HALF_CLOSED_MAX: Duration = Duration::from_secs(1);
 
-/// Maximum size of the `Host` that a connection remembers, in bytes. A name is no longer (RFC 1035
-/// §2.3.4), and a longer value is not worth the memory.
+/// Maximum size of the `Host` that a connection caches, in bytes. No DNS name is longer (RFC 1035
+/// §2.3.4).
 const HOST_BYTES_MAX: usize = 255;
 
 /// The client of a connection; cheap to clone. The default is a client that never disconnects.
@@ -51,9 +50,9 @@ pub(crate) struct Answering<'c>(&'c Caller);
 /// How a client has closed its connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Closed {
-    /// It sends no more bytes, but may read a response.
+    /// A half-close: the client sends no more bytes, but may read a response.
     ItsSide,
-    /// It neither sends nor reads.
+    /// The client neither sends nor reads.
     Both,
 }
 
@@ -102,15 +101,15 @@ impl Caller {
         Ok(foreign)
     }
 
-    /// Notes that a request of it had a valid API key, or was signed.
+    /// Marks the connection as authenticated, by a valid API key or a signature.
     pub(crate) fn set_known(&self) {
         if let Some(connection) = &self.0 {
             connection.is_known.store(true, Ordering::Relaxed);
         }
     }
 
-    /// Notes what a request of it was granted, if anything. Once the key by which it is known is
-    /// not valid any more, a request without a key ends the connection.
+    /// Records a request's grant, if any. Once the API key that first authenticated the connection
+    /// has become invalid, a request without a valid key closes the connection.
     pub(crate) fn note_grant(&self, grant: Option<&Grant>, keys: &Keys) {
         let Some(connection) = &self.0 else { return };
         match (
@@ -128,7 +127,7 @@ impl Caller {
         }
     }
 
-    /// Whether a request of it had a valid API key, or was signed.
+    /// Whether any request on this connection had a valid API key or signature.
     pub(crate) fn is_known(&self) -> bool {
         self.0
             .as_ref()
@@ -141,7 +140,7 @@ impl Caller {
         connection.is_some_and(|connection| connection.terms.certificate.is_some())
     }
 
-    /// Its address; none for a client on this machine that uses the socket file.
+    /// The client's IP address; `None` on the Unix socket.
     pub(crate) fn address(&self) -> Option<IpAddr> {
         self.0.as_ref()?.options.address
     }
@@ -151,12 +150,12 @@ impl Caller {
         Some(&self.0.as_ref()?.terms.audit).filter(|log| log.is_on())
     }
 
-    /// How long a response with this status waits, if it does.
+    /// How long to delay a response with this status, if at all.
     pub(crate) fn delay(&self, status: StatusCode) -> Option<Duration> {
         self.0.as_ref()?.terms.rejections.delay(status)
     }
 
-    /// Notes the size of the buffer into which its requests are read.
+    /// Records the size of the connection's read buffer.
     pub(crate) fn note_buffer(&self, bytes: usize) {
         if let Some(connection) = &self.0 {
             connection.note_buffer(bytes);
@@ -190,14 +189,14 @@ impl Caller {
         })
     }
 
-    /// Whether its listener is the one for probes.
+    /// Whether the connection came through the probe listener.
     pub(crate) fn probes(&self) -> bool {
         self.0
             .as_ref()
             .is_some_and(|connection| connection.terms.only_probes)
     }
 
-    /// The problem for other requests on a connection that serves only probes.
+    /// The error for a request other than a probe, on a probe-only connection.
     pub(crate) fn why_only_probes(&self) -> Problem {
         match &self.0 {
             Some(connection) if connection.options.only_probes => Problem::overloaded(
@@ -215,16 +214,16 @@ impl Caller {
         }
     }
 
-    /// Makes the connection, which is closed after this response, read and drop what its client is
-    /// still sending. A client that is cut off while it sends does not get to read its response.
+    /// Enables a lingering close: after this response, remaining input is read and discarded. A
+    /// client that is cut off while sending would never see the response.
     pub(crate) fn linger(&self) {
         if let Some(connection) = &self.0 {
             connection.lingers.store(true, Ordering::Relaxed);
         }
     }
 
-    /// Whether the client of this connection waits for nothing: it has sent a part of a request's
-    /// head, or the connection lingers.
+    /// Whether the connection awaits no response, but has an incomplete request head or is
+    /// lingering.
     pub(crate) fn is_idle(&self) -> bool {
         self.0.as_deref().is_some_and(|connection| {
             let is = |flag: &AtomicBool| flag.load(Ordering::Relaxed);
@@ -254,8 +253,8 @@ impl Caller {
         }
     }
 
-    /// Resolves when a client that has closed its side resets the connection, or
-    /// [`HALF_CLOSED_MAX`] has passed. Returns which.
+    /// After a half-close, waits up to [`HALF_CLOSED_MAX`] for a reset. Returns the resulting
+    /// state.
     async fn has_been_heard(&self) -> Closed {
         tokio::select! {
             () = sleep(HALF_CLOSED_MAX) => Closed::ItsSide,
@@ -344,12 +343,12 @@ impl<S: Sync> FromRequestParts<S> for Caller {
 /// Resolves once the client has closed its side, or the connection has an error.
 #[cfg(target_os = "linux")]
 async fn closing(socket: &headcount_net::WriteHalf) -> std::io::Result<tokio::io::Ready> {
-    // Each of the two read interests reports that the client has closed its side. This one does not
-    // report received bytes: a client may send any number of them for later requests.
+    // Both `READABLE` and `PRIORITY` report a half-close. `PRIORITY` does not also fire for
+    // incoming data, such as pipelined requests.
     socket.ready(Interest::PRIORITY | Interest::ERROR).await
 }
 
-/// The same where the only interest that tells also reports the bytes of later requests.
+/// The portable fallback. Polls, because `READABLE` also fires for pipelined requests.
 #[cfg(not(target_os = "linux"))]
 async fn closing(socket: &headcount_net::WriteHalf) -> std::io::Result<tokio::io::Ready> {
     const LOOK_INTERVAL: Duration = Duration::from_millis(100);
@@ -362,7 +361,7 @@ async fn closing(socket: &headcount_net::WriteHalf) -> std::io::Result<tokio::io
     }
 }
 
-/// A request that is audited. Its line is written when it is dropped, answered or not.
+/// Writes a request's audit line on drop, whether or not the request was answered.
 pub(crate) struct Audited {
     caller: Caller,
     who: String,

@@ -1,8 +1,7 @@
-//! Slows down clients who send rejected requests again and again.
+//! Throttles clients that keep sending rejected requests.
 //!
-//! Invariant: only responses that reject a request wait, and only while more of them are due than
-//! clients with a mistake cause. So those who answer each rejection with the next request leave the
-//! processors to the others.
+//! Invariant: only 4xx responses are delayed, and only above a rate that ordinary mistakes do not
+//! reach. So a client that retries in a tight loop leaves CPU time for other clients.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -12,12 +11,12 @@ use tokio::time::Instant;
 
 use headcount_keys::Rate;
 
-/// The number of rejections in a second that are sent at once.
+/// The number of rejections per second that are sent without delay.
 const AT_ONCE_PER_S: u64 = 1_000;
-/// How long each further one waits at least.
+/// The minimum delay of each further rejection.
 const DELAY: Duration = Duration::from_secs(1);
-/// How many of those that wait get different delays, a millisecond apart. Otherwise all would be
-/// sent at the same time, again and again.
+/// The range of the jitter, in milliseconds. Without jitter, delayed clients would retry in
+/// lockstep.
 const DELAYS: u32 = 1_000;
 
 /// The rejections of one listener.
@@ -25,7 +24,7 @@ const DELAYS: u32 = 1_000;
 pub(crate) struct Rejections {
     rate: Rate,
     begun: Instant,
-    /// The number of those that had to wait.
+    /// The number of delayed rejections so far.
     late: AtomicU32,
 }
 
@@ -40,12 +39,13 @@ impl Default for Rejections {
 }
 
 impl Rejections {
-    /// How long a response with this status waits, if it does.
+    /// How long to delay a response with this status, if at all.
     pub(crate) fn delay(&self, status: StatusCode) -> Option<Duration> {
         self.delay_at(status, || self.begun.elapsed())
     }
 
-    /// The same at this time since the listener began, which is read only for a rejection.
+    /// Like [`Self::delay`]. `now` returns the listener's uptime, and is called only for a
+    /// rejection.
     fn delay_at(&self, status: StatusCode, now: impl FnOnce() -> Duration) -> Option<Duration> {
         if !status.is_client_error() || self.rate.take(1, now()).is_ok() {
             return None;

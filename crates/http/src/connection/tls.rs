@@ -1,7 +1,7 @@
 //! TLS for HTTP, with a certificate that can be replaced while the listener serves.
 //!
-//! Invariant: a certificate that is not valid replaces none. Connections keep the certificate with
-//! which they began.
+//! Invariant: an invalid certificate never replaces the current one. Open connections keep their
+//! original certificate.
 
 use std::fmt;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ const PROTOCOL: &[u8] = b"http/1.1";
 /// The certificates of a chain that every client needs: the server's and its issuer's.
 const NEEDED: usize = 2;
 
-/// The certificate of a listener; cheap to clone, and clones change together.
+/// The certificate of a listener. Clones are cheap, and all see a replacement.
 #[derive(Clone)]
 pub struct Certificate(Arc<RwLock<Present>>);
 
@@ -36,29 +36,29 @@ struct Present {
     config: Arc<ServerConfig>,
     /// The earlier expiry of the server's certificate and its issuer's.
     expires_ms: Option<u64>,
-    /// The expiry of each certificate further up.
+    /// The expiry of each certificate above the issuer in the chain.
     above_ms: Vec<u64>,
 }
 
-/// Why a certificate can't be used. The texts show nothing of the key.
+/// Why a certificate can't be used. The messages never contain key material.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum CertificateError {
-    /// A file is not PEM, or has nothing of the wanted kind.
+    /// A file is not PEM, or lacks a section of the expected kind.
     #[error("{0} has no PEM {1}")]
     Pem(&'static str, &'static str),
     /// Certificate and key can't be used, or do not belong together.
     #[error("certificate and key can't be used together: {0}")]
     Unusable(String),
-    /// Its period of validity has ended.
+    /// The certificate or its issuer has expired.
     #[error("the certificate has expired, or that of its issuer")]
     Expired,
-    /// Its period of validity has not begun.
+    /// The certificate or its issuer is not valid yet.
     #[error("the certificate is not valid yet")]
     NotYetValid,
     /// The key needs a password.
     #[error("the key is encrypted; decrypt it with openssl pkey -in KEY -out PLAIN")]
     EncryptedKey,
-    /// The key is of a kind that can't sign here.
+    /// The key is damaged, or its algorithm is not supported.
     #[error(
         "the key is damaged or of an unsupported kind, such as P-521; use ECDSA with P-256 or \
          P-384, Ed25519, or RSA with 2048, 3072 or 4096 bits"
@@ -85,18 +85,19 @@ impl CertificateError {
 }
 
 impl Certificate {
-    /// Makes it from the PEM texts of a chain, the server's certificate first, and of its key.
+    /// Parses a PEM chain, which starts with the server's certificate, and its PEM private key.
     ///
     /// # Errors
-    /// They can't be used.
+    /// If the chain or the key is unusable.
     pub fn new(chain: &[u8], key: &[u8]) -> Result<Self, CertificateError> {
         Ok(Self(Arc::new(RwLock::new(parse(chain, key)?))))
     }
 
-    /// Replaces it for new connections.
+    /// Replaces the certificate for new connections.
     ///
     /// # Errors
-    /// The new one can't be used, or not at this time; then the present one stays.
+    /// If the new certificate is unusable, expired or not valid yet. The current certificate then
+    /// stays in use.
     pub fn replace(&self, chain: &[u8], key: &[u8]) -> Result<(), CertificateError> {
         let next = parse(chain, key)?;
         Self::check_period(chain)?;
@@ -104,8 +105,8 @@ impl Certificate {
         Ok(())
     }
 
-    /// The earliest expiry in the present chain, in milliseconds since the Unix epoch. Above the
-    /// issuer, one that has passed does not count: see [`Self::expired_above_ms`].
+    /// The earliest expiry in the current chain, in milliseconds since the Unix epoch. Ignores
+    /// expired certificates above the issuer: see [`Self::expired_above_ms`].
     #[must_use]
     pub fn expires_ms(&self) -> Option<u64> {
         let (present, now_ms) = (self.0.read(), now_ms());
@@ -117,7 +118,7 @@ impl Certificate {
         above.chain(present.expires_ms).min()
     }
 
-    /// When a certificate above the issuer's has expired. That is usually a cross-signature of a
+    /// When a certificate above the issuer expired, if any has. Usually that is a cross-signed
     /// root, which clients do not need if they trust the root itself.
     #[must_use]
     pub fn expired_above_ms(&self) -> Option<u64> {
@@ -125,8 +126,8 @@ impl Certificate {
         earliest.filter(|expiry_ms| *expiry_ms < now_ms())
     }
 
-    /// Checks that the present time is within the periods of validity of a chain's first
-    /// certificate and of its issuer. Clients may trust an authority further up by themselves.
+    /// Checks that a chain's first certificate and its issuer are valid now. The rest is not
+    /// checked, because clients may trust a higher authority directly.
     ///
     /// # Errors
     /// [`CertificateError::Expired`] or [`CertificateError::NotYetValid`].
@@ -153,8 +154,8 @@ impl fmt::Debug for Certificate {
     }
 }
 
-/// The first certificate of a chain, its issuer, and so on. Bundles may have others too, which no
-/// client uses. Of two issuers with one name, the one that lasts longer counts.
+/// Yields a chain's first certificate, its issuer, and so on, skipping unrelated certificates in
+/// the bundle. Among issuers with the same name, the latest expiry wins.
 fn issuer_path<'a>(
     chain: &'a [CertificateDer<'a>],
 ) -> impl Iterator<Item = &'a CertificateDer<'a>> {
@@ -169,11 +170,12 @@ fn issuer_path<'a>(
             .filter(has_issued)
             .max_by_key(|candidate| expires_ms(candidate))
     };
-    // A self-signed one is its own issuer, without end.
+    // A self-signed certificate is its own issuer, so the iteration needs a bound.
     std::iter::successors(chain.first(), issuer).take(chain.len())
 }
 
-/// Without authorities this always fails, but the period is checked before everything else.
+/// Verifies against an empty trust store. This always fails, but the error reveals whether `time`
+/// is in the validity period, which rustls checks first.
 fn verify_at(certificate: &CertificateDer<'_>, time: UnixTime) -> Result<(), rustls::Error> {
     let (parsed, nobody) = (
         ParsedCertificate::try_from(certificate)?,
@@ -182,8 +184,8 @@ fn verify_at(certificate: &CertificateDer<'_>, time: UnixTime) -> Result<(), rus
     verify_server_cert_signed_by_trust_anchor(&parsed, &nobody, &[], time, &[])
 }
 
-/// The end of a certificate's validity. rustls tells it only as the reason of a refusal; a second
-/// parser of X.509 would add a dozen crates.
+/// A certificate's expiry. rustls exposes it only in a verification error, and a second X.509
+/// parser would add a dozen crates.
 fn expires_ms(certificate: &CertificateDer<'_>) -> Option<u64> {
     match verify_at(certificate, UnixTime::since_unix_epoch(Duration::MAX)) {
         Err(InvalidCertificate(ExpiredContext { not_after, .. })) => {
@@ -197,7 +199,7 @@ fn parse(chain: &[u8], key: &[u8]) -> Result<Present, CertificateError> {
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain).collect();
     let chain = chain.ok().filter(|chain| !chain.is_empty());
     let chain = chain.ok_or(CertificateError::Pem("tls-cert-file", "certificate"))?;
-    // As PKCS #8 and as the older format of OpenSSL say it.
+    // The markers of an encrypted key in PKCS #8 and in OpenSSL's legacy format.
     let marks = ["BEGIN ENCRYPTED PRIVATE KEY", "Proc-Type: 4,ENCRYPTED"];
     if marks
         .iter()
@@ -208,7 +210,7 @@ fn parse(chain: &[u8], key: &[u8]) -> Result<Present, CertificateError> {
     let key = PrivateKeyDer::from_pem_slice(key);
     let key = key.map_err(|_| CertificateError::Pem("tls-key-file", "private key"))?;
     let unusable = |error: rustls::Error| match error.to_string() {
-        // rustls passes this error of its verifier on without a type.
+        // rustls has no variant for this error of its verifier.
         text if text.contains("UnsupportedCertVersion") => CertificateError::OldVersion,
         text => CertificateError::Unusable(text),
     };

@@ -1,8 +1,8 @@
 //! `GET /dashboard/live`: the state of the cluster as server-sent events, one each second, and
 //! `GET /dashboard/history`: the points of the charts.
 //!
-//! Invariant: however many pages are open, the state is determined once. A stream ends when the key
-//! of its user is revoked, and when the node is told to stop.
+//! Invariant: all open pages share one sampling loop. A stream ends when its API key is revoked, or
+//! when the node begins to shut down.
 
 use std::convert::Infallible;
 use std::sync::{Arc, Weak};
@@ -31,8 +31,7 @@ use headcount_runtime::clock::now_ms;
 const EVENT_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of such intervals between two points of the history.
 const POINT_INTERVALS: u32 = 5;
-/// Maximum number of pages that get events at the same time. More of them hold connections for
-/// little use.
+/// Maximum number of concurrent event streams. Each stream holds a connection.
 const STREAMS_MAX: usize = 100;
 
 /// The content of an event.
@@ -43,7 +42,7 @@ struct LiveAnswer {
     refuses_posts: Option<String>,
     /// Why answers are not exact; none if they are.
     is_inexact: Option<String>,
-    /// Different ids, over all tenants; none if no counter of a partition answered.
+    /// Distinct ids over all tenants; `None` if some partition had no responding counter.
     items: Option<u64>,
     /// Readings of all tenants; none if no counter of a partition reports them.
     readings: Option<u64>,
@@ -51,7 +50,7 @@ struct LiveAnswer {
     counters: Vec<CounterAnswer>,
 }
 
-/// Determines the state again and again, as long as the node serves requests.
+/// Samples the cluster's state periodically, until `app` is dropped.
 pub(crate) async fn record(app: Weak<App>) {
     let mut last: Option<NodeSample> = None;
     let mut last_point: Option<NodeSample> = None;
@@ -105,11 +104,12 @@ pub(crate) async fn get_live(
         ));
     }
     let mut events = app.live.event.subscribe();
-    // The last event is a few seconds old at most.
+    // Send the last event immediately: it is at most a few seconds old.
     events.mark_changed();
     let next = async |(app, grant, mut events): (Arc<App>, Grant, watch::Receiver<Bytes>)| {
         loop {
-            // Without events the node may be stopping, which waits for its answers.
+            // Wake up even without events, because a graceful shutdown waits for this stream to
+            // end.
             let changed = timeout(EVENT_INTERVAL, events.changed()).await;
             if health::runs(&app).is_err() || !grant.is_valid(&app.keys) {
                 return None;
@@ -126,7 +126,7 @@ pub(crate) async fn get_live(
     let headers = [
         (header::CONTENT_TYPE, "text/event-stream"),
         (header::CACHE_CONTROL, "no-store"),
-        // nginx would keep events until its buffer is full.
+        // Otherwise nginx would buffer the events.
         (header::HeaderName::from_static("x-accel-buffering"), "no"),
     ];
     let events = Body::from_stream(stream::unfold((app, grant, events), next));

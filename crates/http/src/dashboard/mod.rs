@@ -30,15 +30,15 @@ const HTML: &str = "text/html; charset=utf-8";
 /// A file of the page: name, media type, content.
 type File = (&'static str, &'static str, &'static str);
 
-/// The module of this name in `assets`.
+/// Embeds a JavaScript module from `assets`.
 macro_rules! module {
     ($name:literal) => {
         ($name, JS, include_str!(concat!("../../assets/", $name)))
     };
 }
 
-/// The files of the first load. uPlot's are unchanged; `README.md` beside them says where they are
-/// from.
+/// The files of the initial page load. uPlot is vendored unchanged; its `README.md` names the
+/// source.
 const FILES: &[File] = &[
     ("", HTML, include_str!("../../assets/index.html")),
     ("style.css", CSS, include_str!("../../assets/style.css")),
@@ -73,7 +73,7 @@ const FILES: &[File] = &[
     ),
 ];
 
-/// The files that the page loads only when their part is shown.
+/// The files that the page loads lazily.
 const LATER_FILES: &[File] = &[
     module!("cohorts.js"),
     module!("counted.js"),
@@ -86,13 +86,13 @@ const LATER_FILES: &[File] = &[
     module!("usage.js"),
 ];
 
-/// What the page may load, and who may show it in a frame (Content Security Policy, level 3).
+/// The page's Content Security Policy (level 3).
 const POLICY: HeaderValue = HeaderValue::from_static(
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src data:; connect-src 'self'; \
      base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
 );
 
-/// A browser asks whether the files have changed, so that a page fits its service after an upgrade.
+/// Makes browsers revalidate the files, so that the page matches the service after an upgrade.
 const NO_CACHE: HeaderValue = HeaderValue::from_static("no-cache");
 
 /// Adds the routes of the page.

@@ -1,13 +1,13 @@
 //! `/dashboard/session`: signs a browser in. The API key is kept in a cookie that scripts can't
 //! read.
 //!
-//! Invariant: the cookie is an API key like that in the header `Authorization`, checked at each
-//! request. Pages of other origins can't use it: browsers do not send it with requests of other
-//! sites, and [`Routes`](crate::Routes) ignores it in requests of allowed origins.
+//! Invariant: the cookie holds an ordinary API key, which is checked on every request. Other
+//! origins can't use the cookie: browsers omit it from cross-site requests, and
+//! [`Routes`](crate::Routes) ignores it in requests from allowed CORS origins.
 //!
-//! Each page has a cookie of its own, named after the port and path that the browser shows and
-//! limited to that path. Nothing in it depends on the node, so every coordinator accepts it.
-//! Browsers send a cookie to every port of a host name: docs/security.md says what follows.
+//! Each dashboard has its own cookie, named after the port and path in the browser's address bar
+//! and scoped to that path. The cookie has no node-specific state, so every coordinator accepts it.
+//! Browsers send a cookie to every port of a host; see docs/security.md for the consequences.
 
 use std::sync::Arc;
 
@@ -61,7 +61,7 @@ pub(crate) async fn begin(
     let key = sign_in_key(&headers).and_then(|key| std::str::from_utf8(key).ok());
     let missing = || Problem::no_key("Send the header Authorization: Bearer KEY.");
     let origin = headers.get(header::ORIGIN).map(HeaderValue::as_bytes);
-    // A proxy may have removed the encryption.
+    // A proxy may have terminated TLS.
     let has_tls = caller.has_tls() || origin.is_some_and(|origin| origin.starts_with(b"https:"));
     let more = if has_tls { "; Secure" } else { "" };
     set(&app, &headers, key.ok_or_else(missing)?, more)
@@ -75,13 +75,13 @@ pub(crate) async fn end(
     set(&app, &headers, "", EXPIRED)
 }
 
-/// Answers with the cookie of the page that asks.
+/// Sets the requesting page's cookie to `value`, with the extra attributes `more`.
 fn set(app: &App, headers: &HeaderMap, value: &str, more: &str) -> Result<Response, Problem> {
     let place = page_place(headers);
     let mut response = StatusCode::NO_CONTENT.into_response();
     let answer = response.headers_mut();
     answer.append(header::SET_COOKIE, cookie(place, value, more)?);
-    // A session that an earlier release began here would outlast signing out.
+    // Expire the cookie of earlier releases too, or that session would survive signing out.
     let unplaced = cookie_name(None);
     let earlier = cookies(headers).find(|(name, _)| *name == unplaced.as_bytes());
     if place.is_some() && earlier.is_some_and(|(_, key)| app.keys.find(key, now_ms).is_some()) {
@@ -104,7 +104,7 @@ fn cookie(place: Option<&[u8]>, value: &str, more: &str) -> Result<HeaderValue, 
         .map_err(|_| Problem::no_key("The key has characters that no key has."))
 }
 
-/// The path of a page's place, if a cookie can have it.
+/// Extracts the path from a `Headcount-Page` value, if it is valid as a cookie path.
 fn path_of(place: &[u8]) -> Option<&str> {
     let is_plain = |byte: &u8| byte.is_ascii_graphic() && *byte != b';';
     let fits = place.len() <= PLACE_BYTES_MAX && place.iter().all(is_plain);

@@ -1,7 +1,7 @@
-//! The flagged items of the last day, by reason, tenant and key, and when they are due in the log.
+//! Counts the last day's flagged items by reason, tenant and key, and rate-limits their log lines.
 //!
-//! Invariant: its size is limited, and no item is dropped for that: beyond the limit, items lose
-//! their tenant. The clock is an argument.
+//! Invariant: the ledger is bounded, but counts every item: once it is full, new entries omit the
+//! tenant. The caller passes in the time.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -15,7 +15,7 @@ use headcount_parse::Reason;
 /// How long an entry is kept after its last post.
 const KEPT: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The number of entries from which new ones have no tenant.
+/// Once the ledger has this many entries, new entries omit the tenant.
 const ENTRIES_MAX: usize = 1_000;
 
 /// The interval at which the same outcome and reason are logged.
@@ -25,11 +25,11 @@ const LINE_EVERY: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Outcome {
-    /// Their whole post was refused.
+    /// The whole post was refused.
     Refused,
-    /// Their post had `partial`, and the others count.
+    /// The items were skipped, and the rest of the post was accepted because of `partial`.
     LeftOut,
-    /// They count, but perhaps not as their sender expects.
+    /// The items count, but perhaps not as the sender expects.
     Warned,
 }
 
@@ -43,7 +43,7 @@ impl Outcome {
     }
 }
 
-/// What an entry is about.
+/// The key of a ledger entry.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Subject {
     pub outcome: Outcome,
@@ -53,7 +53,7 @@ pub(super) struct Subject {
     pub key: Option<String>,
 }
 
-/// Items, or posts whose items are not known.
+/// The number of flagged items, and of posts that were refused before their items were parsed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct FlaggedCount {
     pub items: u64,
@@ -90,34 +90,35 @@ impl FlaggedCount {
 #[derive(Debug, PartialEq, Eq, Serialize, ToSchema)]
 #[schema(as = FlaggedItems)]
 pub(crate) struct Row {
-    /// What became of them.
+    /// What happened to the items.
     outcome: Outcome,
-    /// Why, as in the metrics.
+    /// The reason, as in the `reason` label of the metrics.
     reason: &'static str,
-    /// Their tenant; absent if that is not known, or the API key may not read.
+    /// The items' tenant; absent if unknown, or if the API key may not read the tenant.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     tenant: Option<String>,
-    /// Their number. An item that was posted twice is in it twice.
+    /// The number of items. An item that was posted twice counts twice.
     items: u64,
     /// The number of posts that were refused before their items were known.
     posts: u64,
-    /// A field of theirs that was ignored.
+    /// The name of a field that was ignored in these items.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     field: Option<String>,
-    /// Time since the last of them, in milliseconds.
+    /// Time since the last occurrence, in milliseconds.
     last_ms_ago: u64,
     /// What the reason means, and what to do.
     advice: &'static str,
 }
 
-/// The key of who asks; none if the service needs no keys.
+/// The API key of the request for the list; `None` if the service needs no keys.
 #[derive(Clone, Copy)]
 pub(crate) struct Viewer<'k>(pub Option<&'k AccessKey>);
 
 impl Viewer<'_> {
-    /// Whether it sees an entry and, if so, with which tenant. A key sees what it has posted.
+    /// Returns `None` if the entry is hidden from the viewer, and otherwise the tenant to show. A
+    /// key sees its own posts.
     fn sees(self, subject: &Subject) -> Option<Option<&str>> {
         let tenant = subject.tenant.as_deref();
         let Some(key) = self.0 else {
@@ -135,16 +136,16 @@ impl Viewer<'_> {
 
 #[derive(Default)]
 pub(super) struct Ledger {
-    /// With the time of the last post.
+    /// The count of each subject, with the time of its last post.
     entries: BTreeMap<Subject, (FlaggedCount, Instant)>,
-    /// What is not logged yet, with the time of the last line.
+    /// The counts that are not logged yet, with the time of the last log line.
     lines: BTreeMap<(Outcome, Reason), (FlaggedCount, Option<Instant>)>,
-    /// When old entries were removed.
+    /// When expired entries were last removed.
     swept: Option<Instant>,
 }
 
 impl Ledger {
-    /// Adds a tally. If a log line is due, returns all since the last one.
+    /// Adds a tally. If a log line is due, returns the total since the previous line.
     pub(super) fn add(
         &mut self,
         mut subject: Subject,
@@ -176,7 +177,7 @@ impl Ledger {
         })
     }
 
-    /// What `viewer` may see: the worst outcome first, and in it the latest.
+    /// The rows that `viewer` may see: the worst outcome first, then the most recent.
     pub(super) fn rows(&self, viewer: Viewer<'_>, now: Instant) -> Vec<Row> {
         let mut merged = BTreeMap::new();
         for (subject, (tally, last)) in &self.entries {

@@ -1,8 +1,8 @@
-//! What was wrong with posts, for operators whose senders never read a response: as metrics, as
-//! log lines, and in a ledger for `GET /flagged`.
+//! Reports faulty posts in metrics, in the log and in `GET /flagged`, because some senders never
+//! read a response.
 //!
-//! Invariant: nothing here has an id or a value of an item. A tenant is named only if the key that
-//! posted may name it, so that no key writes into the report of another's tenants.
+//! Invariant: reports contain no ids or values of items. A tenant is recorded only if the posting
+//! key may access it, so that no key can add entries for other keys' tenants.
 
 mod ledger;
 
@@ -52,7 +52,8 @@ const TOO_LARGE: Reason = Reason {
 pub(crate) struct Flagged(Mutex<Ledger>);
 
 impl Flagged {
-    /// Also makes the metrics appear with 0, so that their first increase is visible.
+    /// Creates an empty ledger. Registers the metrics at 0, so that their first increase is
+    /// visible.
     pub(crate) fn new() -> Self {
         for (outcome, reasons) in [
             (Outcome::Refused, Reason::INVALID),
@@ -79,7 +80,7 @@ impl Flagged {
         }
     }
 
-    /// Notes a post that was answered with `problem`, unless its sender will try it again.
+    /// Records a post that was rejected with `problem`, unless the error is retryable.
     #[cold]
     pub(crate) fn refused(&self, grant: &Grant, problem: &Problem, findings: &Findings) {
         let note = |reason, tally| self.note(grant, Outcome::Refused, reason, None, tally);
@@ -190,7 +191,7 @@ fn count_posts(reason: Reason, posts: u64) {
     metrics::counter!(telemetry::POSTS_UNREAD, "reason" => reason.name).increment(posts);
 }
 
-/// Whether the name of a field is words. Some senders have ids or addresses as names.
+/// Whether a field name is safe to report. Some senders use ids or addresses as field names.
 fn is_harmless(field: &str) -> bool {
     let words = field.strip_prefix('@').unwrap_or(field);
     words

@@ -49,7 +49,7 @@ use headcount_rpc::{
 use headcount_runtime::supervisor::Supervisor;
 use served::ServedCounters;
 
-/// Maximum number of concurrent snapshots. Each keeps files of the store, and reads all of it.
+/// Maximum number of concurrent snapshots. Each snapshot pins the store's files and reads them all.
 const SNAPSHOTS_MAX: usize = 2;
 
 /// The state that the handlers of a counter node share.
@@ -60,7 +60,7 @@ pub struct CounterApp {
     snapshots: Arc<Semaphore>,
     render_metrics: Box<dyn Fn() -> String + Send + Sync>,
     supervisor: Supervisor,
-    /// What the broker refuses at the moment.
+    /// Returns the broker's current error, if any.
     refusal: BrokerRefusal,
     /// Answers requests for backups.
     backups: Option<Arc<Backups>>,
@@ -68,8 +68,8 @@ pub struct CounterApp {
 }
 
 impl CounterApp {
-    /// Creates the state of the handlers for counters. If there are several, requests must name the
-    /// one that is meant. Without a secret, the endpoints allow all requests.
+    /// Creates the state of the handlers. With several counters, each request must name its target.
+    /// Without a secret, the endpoints allow all requests.
     #[must_use]
     pub fn new(
         counters: impl Into<ServedCounters>,
@@ -135,7 +135,7 @@ impl CounterApp {
         self
     }
 
-    /// Sets the function that returns what the broker refuses; `/readyz` reports it.
+    /// Sets the callback that returns the broker's current error, for `/readyz`.
     #[must_use]
     pub fn with_refusal(
         mut self,
@@ -272,7 +272,7 @@ async fn readyz(State(app): State<Arc<CounterApp>>, query: QueryParams) -> Resul
     Ok(health::healthz().await)
 }
 
-/// Returns the status of a counter that runs.
+/// Returns a counter's status, or an error if the counter has stopped or the node is shutting down.
 fn running<'s>(
     app: &CounterApp,
     status: &'s Result<Status, QueryError>,
@@ -333,7 +333,7 @@ async fn get_metrics(State(app): State<Arc<CounterApp>>) -> Response {
         ready_for_reads(&app, &statuses).is_ok(),
     );
     if statuses.len() > 1 {
-        // Each counter's log sets it, and the last one wins.
+        // Each counter's log overwrites the same gauge, so set it to the combined state.
         let mut known = statuses
             .iter()
             .filter_map(|(_, status)| status.as_ref().ok());
@@ -536,7 +536,7 @@ pub(crate) mod tests {
                 frames: Arc::clone(&frames),
             };
             let secret = secret.map(|text| ClusterSecret::new(text).expect("allowed"));
-            // The requests of these tests are those of a release before signatures.
+            // Accept unsigned requests, as older releases send them.
             if let Some(secret) = &secret {
                 secret.open();
             }

@@ -16,7 +16,8 @@ pub struct ServedCounters(Arc<RwLock<Served>>);
 #[derive(Default)]
 struct Served {
     present: Vec<Arc<dyn Peer>>,
-    /// Those of partitions that have moved. They answer, but no probe depends on them.
+    /// The counters of partitions that have moved away. They still answer, but no probe depends on
+    /// them.
     former: Vec<Weak<dyn Peer>>,
 }
 
@@ -29,7 +30,7 @@ impl From<Vec<Arc<dyn Peer>>> for ServedCounters {
 }
 
 impl ServedCounters {
-    /// Sets the counters. The `former` ones are of partitions that have moved to other nodes.
+    /// Sets the counters. `former` are the counters of partitions that have moved to other nodes.
     pub fn set(&self, present: Vec<Arc<dyn Peer>>, former: &[Arc<dyn Peer>]) {
         let former = former.iter().map(Arc::downgrade).collect();
         *self.0.write() = Served { present, former };
@@ -39,7 +40,7 @@ impl ServedCounters {
         self.0.read().present.clone()
     }
 
-    /// Whether there is none, not even a former one.
+    /// Whether the node has neither current nor former counters.
     pub(crate) fn is_empty(&self) -> bool {
         let served = self.0.read();
         served.present.is_empty()

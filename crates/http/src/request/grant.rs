@@ -1,4 +1,4 @@
-//! What a request may do, by the API key that it has.
+//! Authorization: what a request's API key allows.
 //!
 //! Invariant: if keys are needed, a request reaches a handler only with a key that has the scope of
 //! its route. Handlers check the tenants that a request names. A refusal does not depend on whether
@@ -33,13 +33,13 @@ pub(crate) enum Needed {
 }
 
 impl Needed {
-    /// Whether the route has the scope `delete`, also if the service needs no keys.
+    /// Whether the route requires the scope `delete`, even if the service has no keys.
     pub(crate) fn takes_back(self) -> bool {
         self == Self::One(Scope::Delete)
     }
 }
 
-/// Counts a request without a valid key, and returns its answer.
+/// Counts a request without a valid key, and returns the 401.
 pub(crate) fn unauthorized() -> Problem {
     telemetry::count(telemetry::REQUESTS_UNAUTHORIZED, 1);
     Problem::no_key(
@@ -48,7 +48,7 @@ pub(crate) fn unauthorized() -> Problem {
     )
 }
 
-/// The same, for a request that may have come through a proxy with basic authentication.
+/// Like [`unauthorized`], but also handles requests that carry a proxy's basic authentication.
 fn without_key(headers: &HeaderMap) -> Problem {
     if !has_basic(headers) {
         return unauthorized();
@@ -66,7 +66,7 @@ fn without_key(headers: &HeaderMap) -> Problem {
     }
 }
 
-/// The valid key of a request. A key in a header counts alone, even if it is wrong.
+/// Finds a request's valid API key. A key in a header overrides all cookies, even if it is wrong.
 fn find_key(keys: &Keys, needed: Needed, headers: &HeaderMap) -> Option<Arc<ActiveKey>> {
     let given = match needed {
         Needed::Any => sign_in_key(headers),
@@ -75,7 +75,7 @@ fn find_key(keys: &Keys, needed: Needed, headers: &HeaderMap) -> Option<Arc<Acti
     if let Some(text) = given {
         return keys.find(text, now_ms);
     }
-    // Services that share their keys accept several, and not each need have the scope.
+    // If services share keys, several cookies may be valid. Prefer a key with the needed scope.
     let valid = session_keys(headers).filter_map(|text| keys.find(text, now_ms));
     valid.min_by_key(|key| matches!(needed, Needed::One(scope) if !key.may(scope)))
 }
@@ -147,7 +147,7 @@ impl Grant {
         self.key().is_some_and(|key| key.may(Scope::Admin))
     }
 
-    /// Gives items back that were counted and not accepted.
+    /// Refunds the rate limit for items that were charged but not accepted.
     pub(crate) fn give_back(&self, count: usize) {
         if let Some(key) = &self.key {
             key.give_back(count);
@@ -166,18 +166,18 @@ impl Grant {
         self.key.as_ref().is_none_or(|key| key.may(Scope::Read))
     }
 
-    /// The key, if it may name only some tenants.
+    /// The key, if it is restricted to some tenants.
     pub(crate) fn restricted(&self) -> Option<&AccessKey> {
         self.key().filter(|key| key.is_restricted())
     }
 
-    /// Parses the name of a tenant that the request names, which must be allowed.
+    /// Checks that the request may access a tenant, and parses the name.
     pub(crate) fn tenant(&self, name: &str) -> Result<TenantName, Problem> {
         self.check(name)?;
         tenant(name)
     }
 
-    /// Checks whether the request may name all of these tenants.
+    /// Checks that the request may access all of these tenants.
     pub(crate) fn check_all<'t>(
         &self,
         mut tenants: impl Iterator<Item = CheckedTenant<'t>>,

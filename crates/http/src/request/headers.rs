@@ -1,4 +1,4 @@
-//! Finds headers: those that matter for every request in one pass, and those with credentials.
+//! Extracts headers: the common headers in one pass, and credentials on demand.
 //!
 //! Invariant: this module only finds headers and makes no decisions.
 //!
@@ -15,7 +15,7 @@ pub(crate) struct Headers<'h> {
     pub has_more_hosts: bool,
     pub origin: Option<&'h HeaderValue>,
     pub request_id: Option<&'h HeaderValue>,
-    /// All headers, for what few requests have.
+    /// All headers, for rare lookups.
     pub all: Option<&'h HeaderMap>,
     /// Whether the client waits for `100 Continue` before it sends a body (RFC 9110 §10.1.1). If it
     /// gets a final response first, it sends no body.
@@ -47,7 +47,7 @@ impl<'h> Headers<'h> {
 /// The header with the id of a request, in requests and in responses.
 pub(crate) const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 
-/// The value of the only header `Authorization` of a request.
+/// The value of `Authorization`; `None` if the header is missing or repeated.
 pub(crate) fn authorization(headers: &HeaderMap) -> Option<&[u8]> {
     let mut given = headers.get_all(header::AUTHORIZATION).iter();
     match (given.next(), given.next()) {
@@ -56,7 +56,7 @@ pub(crate) fn authorization(headers: &HeaderMap) -> Option<&[u8]> {
     }
 }
 
-/// The credentials in the only header `Authorization` of a request (RFC 6750 §2.1).
+/// The bearer token in `Authorization` (RFC 6750 §2.1).
 pub(crate) fn bearer(headers: &HeaderMap) -> Option<&[u8]> {
     let (scheme, token) = authorization(headers)?.split_at_checked("Bearer ".len())?;
     let is_bearer = scheme.eq_ignore_ascii_case(b"Bearer ");
@@ -74,7 +74,7 @@ pub(crate) fn has_basic(headers: &HeaderMap) -> bool {
 /// The header with the key that the dashboard signs in with. A proxy may need `Authorization`.
 const SIGN_IN_KEY: &str = "headcount-key";
 
-/// The API key that a request to sign in has.
+/// The API key of a sign-in request.
 pub(crate) fn sign_in_key(headers: &HeaderMap) -> Option<&[u8]> {
     bearer(headers).or_else(|| headers.get(SIGN_IN_KEY).map(HeaderValue::as_bytes))
 }
@@ -85,9 +85,9 @@ pub(crate) fn page_place(headers: &HeaderMap) -> Option<&[u8]> {
     headers.get("headcount-page").map(HeaderValue::as_bytes)
 }
 
-/// How the name of each cookie begins, and the whole name for a client that names no place.
+/// The prefix of session cookie names, and the whole name for a client without `Headcount-Page`.
 const COOKIE: &str = "headcount-key";
-/// Maximum number of sessions of one request whose keys are looked up.
+/// Maximum number of session cookies that are checked per request.
 const SESSIONS_MAX: usize = 16;
 
 /// The name of the cookie of the page at `place`.
@@ -108,8 +108,9 @@ pub(crate) fn cookies(headers: &HeaderMap) -> impl Iterator<Item = (&[u8], &[u8]
     })
 }
 
-/// The API keys in the cookies of a request: that of its page, if it names one. A link and a stream
-/// of events can't, so they get those of all sessions, some of which may be of other services.
+/// The API keys in a request's session cookies. With `Headcount-Page`, only that page's cookie is
+/// used. Links and event streams can't send the header, so all their session cookies are returned,
+/// including any that belong to other services.
 pub(crate) fn session_keys(headers: &HeaderMap) -> impl Iterator<Item = &[u8]> {
     let own = page_place(headers).map(|place| cookie_name(Some(place)));
     let sessions = cookies(headers).filter(move |(name, _)| match &own {
@@ -119,8 +120,8 @@ pub(crate) fn session_keys(headers: &HeaderMap) -> impl Iterator<Item = &[u8]> {
     sessions.map(|(_, key)| key).take(SESSIONS_MAX)
 }
 
-/// Whether a request comes from a page of this service, whose own name a proxy may have replaced.
-/// Pages can't set this header (Fetch Metadata, §2.3).
+/// Whether the browser marks the request as same-origin, which works even if a proxy rewrites
+/// `Host`. Scripts can't set this header (Fetch Metadata, §2.3).
 pub(crate) fn is_own_page(headers: &HeaderMap) -> bool {
     let site = headers.get("sec-fetch-site");
     site.is_some_and(|site| site == "same-origin")

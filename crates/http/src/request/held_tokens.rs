@@ -1,7 +1,8 @@
-//! The header `Headcount-After`, with which a client has its tokens merged with that of a write.
+//! The header `Headcount-After`, which asks to merge a client's earlier tokens with a write's
+//! token.
 //!
-//! Invariant: the merged tokens require exactly what the given ones and the new one do. The header
-//! never fails a write: if it can't be read, the response has no merged tokens.
+//! Invariant: the merged tokens cover exactly the earlier writes and the new write. An invalid
+//! header never fails a write; the response just omits the merged tokens.
 
 use std::convert::Infallible;
 
@@ -14,7 +15,7 @@ use headcount_model::Token;
 
 const HEADER: HeaderName = HeaderName::from_static("headcount-after");
 
-/// The tokens of a client's earlier writes; none if it does not ask to have them merged.
+/// The tokens of a client's earlier writes; empty if the header is absent or invalid.
 #[derive(Debug)]
 pub(crate) struct HeldTokens(Vec<Token>);
 
@@ -30,7 +31,7 @@ impl HeldTokens {
         }
     }
 
-    /// The tokens that replace these and that of the write. The one with the write is last.
+    /// Merges the held tokens with a write's `token`. The token that covers the write comes last.
     pub(crate) fn merged_with(self, token: &Token) -> Option<Vec<Token>> {
         let Self(held) = self;
         (!held.is_empty()).then(|| {

@@ -1,4 +1,4 @@
-//! What the query of a read of a meter asks for, besides its period.
+//! Parses the query parameters of a meter read, except for the period.
 //!
 //! Invariant: a cursor says only where a page ended, so it is valid on every coordinator.
 
@@ -16,11 +16,11 @@ use headcount_model::{
 
 /// The greatest `limit`.
 const LIMIT_MAX: u64 = METER_GROUPS_MAX as u64;
-/// The tenants and the groups of a page without `limit`.
+/// The default numbers of tenants and groups per page.
 const LIMITS_DEFAULT: (usize, usize) = (100, 1_000);
-/// The most tenants of a page.
+/// Maximum number of tenants per page.
 pub(crate) const TENANTS_MAX: usize = 1_000;
-/// The most parameters `where`.
+/// Maximum number of `where` parameters.
 const FILTERS_MAX: usize = 256;
 
 /// The name of a meter or a dimension.
@@ -38,9 +38,10 @@ pub(crate) struct NameText(String);
 #[into_params(parameter_in = Query)]
 #[expect(dead_code, reason = "used only for the OpenAPI description")]
 pub(crate) struct SelectionParams {
-    /// What a bucket says of its values; `sum` by default. `latest` is the value with the latest
-    /// time, and of several the greatest. `distinct` counts the different values of the dimension
-    /// `of`. `digest` is a checksum of the listed readings; digests add up modulo 2^96.
+    /// How a bucket's values are aggregated; `sum` by default. `latest` is the value with the
+    /// latest time, or the greatest such value in a tie. `distinct` counts the distinct values of
+    /// the dimension `of`. `digest` is a checksum of the listed readings; digests add up modulo
+    /// 2^96.
     #[param(inline, nullable = false)]
     measure: Option<AggregateParam>,
     /// With `measure=distinct`, and only then: the dimension whose values are counted.
@@ -49,12 +50,13 @@ pub(crate) struct SelectionParams {
     /// Up to 8 dimensions, with commas between them. The answer has a group for each combination.
     #[param(nullable = false, example = "model")]
     by: Option<String>,
-    /// `name:value`: only readings with this dimension, or without it if the value is empty. Repeat
-    /// it for any of several values of one name, and for all of several names.
+    /// `name:value` selects readings whose dimension has this value. `name:` selects readings
+    /// without the dimension. If repeated, filters on the same name are combined with OR, and
+    /// filters on different names with AND.
     #[param(rename = "where", nullable = false, max_items = 256)]
     filter: Option<Vec<String>>,
-    /// The most groups of the page, by default 1,000, and the most tenants, by default 100. A page
-    /// may have fewer although more follow: only the last one has no `next_cursor`.
+    /// Maximum number of groups (1,000 by default) and of tenants (100 by default) in the page. A
+    /// page may be short even though more follow. Only the last page has no `next_cursor`.
     #[param(nullable = false, minimum = 1, maximum = 10_000)]
     limit: Option<u64>,
     /// The `next_cursor` of the previous page.
@@ -78,7 +80,7 @@ fn invalid(detail: impl std::fmt::Display) -> Problem {
     Problem::invalid_parameter(format!("{detail}."))
 }
 
-/// Checks the name of a meter or a dimension, which `what` has.
+/// Validates the name of a meter or a dimension. `what` is the subject of the error message.
 pub(crate) fn name<'n>(what: &str, name: &'n str) -> Result<&'n str, Problem> {
     check_meter_name(name)
         .map(|()| name)

@@ -15,9 +15,9 @@ use crate::error::Problem;
 
 /// The setting that allows every origin or every host.
 const ANY: &str = "*";
-/// The name of the own machine; names below it are too (RFC 6761 §6.3).
+/// This name and its subdomains resolve to loopback (RFC 6761 §6.3).
 const LOCALHOST: &str = "localhost";
-/// The scheme of a listener's own origin, and the port of an origin or a host without a port.
+/// A listener's URL scheme and its default port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Scheme {
     prefix: &'static str,
@@ -68,8 +68,8 @@ impl AccessLimits {
             return Ok(None);
         };
         let text = origin.to_str().unwrap_or_default();
-        // Behind a proxy, `Host` need not be the name that the browser sent the request to, but the
-        // browser knows whether that was the page's own.
+        // A proxy may rewrite `Host`, but the browser still knows whether the request is
+        // same-origin.
         let is_own_page = || heads.all.is_some_and(is_own_page);
         if host.is_some_and(|host| is_own(text, host, scheme)) || is_own_page() {
             return Ok(None);
@@ -85,7 +85,8 @@ impl AccessLimits {
         }
     }
 
-    /// Whether a request is from a page with a name that anybody may have pointed at this service.
+    /// Whether a browser request uses a host name that an attacker could have pointed at this
+    /// service (DNS rebinding).
     pub(crate) fn may_be_rebound(&self, heads: &Headers<'_>) -> bool {
         let host = heads.host.and_then(|host| host.to_str().ok());
         heads.origin.is_some() && host.is_some_and(|host| !self.leads_here(host))
@@ -130,8 +131,7 @@ fn the_host<'h>(heads: &Headers<'h>, version: Version) -> Result<Option<&'h str>
     )))
 }
 
-/// Whether an origin is the service's own: its scheme, host and port are those of the service,
-/// which `host` names (RFC 6454 §4).
+/// Whether `origin` matches the scheme `own` and the name and port in `host` (RFC 6454 §4).
 fn is_own(origin: &str, host: &str, own: Scheme) -> bool {
     let scheme = origin.get(..own.prefix.len());
     let Some(place) = origin.get(own.prefix.len()..) else {

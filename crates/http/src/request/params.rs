@@ -48,9 +48,9 @@ pub(crate) const READINGS_PARAMS: &[&str] = &[
     "tenant_field",
     "tenant",
 ];
-/// The parameters of `POST /events`: those without amounts.
+/// The parameters of `POST /events`: as for readings, without the mapping of amounts.
 pub(crate) const EVENTS_PARAMS: &[&str] = READINGS_PARAMS.split_at(3).1;
-/// The parameters of `POST /items` and `POST /voids`: those without a time.
+/// The parameters of `POST /items` and `POST /voids`: as for events, without the time options.
 pub(crate) const POST_PARAMS: &[&str] = EVENTS_PARAMS.split_at(2).1;
 /// The parameters of `GET /items/{tenant}/count`, which are the options of every read.
 pub(crate) const COUNT_PARAMS: &[&str] = &["after", "consistency", "timeout_ms"];
@@ -85,7 +85,7 @@ pub(crate) const ALL_METER_PARAMS: &[&str] = &[
     "consistency",
     "timeout_ms",
 ];
-/// The parameters of `GET /items/{tenant}/meters/{meter}`: those that choose no tenants.
+/// The parameters of `GET /items/{tenant}/meters/{meter}`: as above, without the tenant filters.
 pub(crate) const METER_PARAMS: &[&str] = ALL_METER_PARAMS.split_at(2).1;
 /// The parameters of `/purge`.
 pub(crate) const PURGE_PARAMS: &[&str] = &["readings"];
@@ -122,9 +122,9 @@ pub(crate) const ALL_USAGE_PARAMS: &[&str] = &[
     "consistency",
     "timeout_ms",
 ];
-/// The parameters of `GET /items/{tenant}/usage`: those without a page.
+/// The parameters of `GET /items/{tenant}/usage`: as above, without paging.
 pub(crate) const USAGE_PARAMS: &[&str] = ALL_USAGE_PARAMS.split_at(3).1;
-/// The parameters of `GET /items/{tenant}/cohorts`: those without a measure.
+/// The parameters of `GET /items/{tenant}/cohorts`: as above, without `measure` and `window`.
 pub(crate) const COHORTS_PARAMS: &[&str] = USAGE_PARAMS.split_at(2).1;
 
 /// Maximum number of characters of an unknown parameter's name that are compared and reported.
@@ -164,7 +164,7 @@ impl QueryParams {
             .map_or(Ok(()), |name| Err(unknown(name, known)))
     }
 
-    /// Rejects every parameter: a change that was meant as a dry run must not happen.
+    /// Rejects every parameter, so that an unsupported `dry_run` cannot cause a real change.
     pub(crate) fn none(&self) -> Result<(), Problem> {
         let Some((name, _)) = self.0.first() else {
             return Ok(());
@@ -250,7 +250,7 @@ impl QueryParams {
 
     /// Returns the zone that `tz` names.
     pub(crate) fn zone(&self) -> Result<Option<TimeZone>, Problem> {
-        // A URL turns the + of Etc/GMT+5 into a space.
+        // Query decoding turns the + in Etc/GMT+5 into a space.
         let named = self
             .one("tz")?
             .map(|name| zone(&name.replace("GMT ", "GMT+")));

@@ -1,4 +1,4 @@
-//! What the query of a post asks for: `partial`, and the names of fields.
+//! Parses the query string of a post: `partial`, and the field mapping.
 //!
 //! Invariant: a parameter that could have no effect on its route is rejected.
 
@@ -19,10 +19,10 @@ pub(crate) struct FieldParams {
     /// item without it is invalid.
     #[param(nullable = false, min_length = 1, max_length = 128)]
     id_field: Option<String>,
-    /// The field that has the tenant, likewise.
+    /// The field that has the tenant, instead of `tenant`: a name, or a dotted path.
     #[param(nullable = false, min_length = 1, max_length = 128)]
     tenant_field: Option<String>,
-    /// The tenant of all items. One that names another tenant is invalid.
+    /// The tenant of all items. An item that names another tenant is invalid.
     #[param(
         nullable = false,
         min_length = 1,
@@ -50,11 +50,13 @@ pub(crate) struct TimeParams {
 #[into_params(parameter_in = Query)]
 #[expect(dead_code, reason = "used only for the OpenAPI description")]
 pub(crate) struct MappingParams {
-    /// `[METER=]PATH`, with commas between up to 16: the fields that have the values. The last part
-    /// of a path is the default name. A missing field is absent, and other fields are ignored.
+    /// The fields that hold the values: up to 16 comma-separated `[METER=]PATH` entries. `METER`
+    /// defaults to the last segment of the path. A missing field yields no value, and unlisted
+    /// fields are ignored.
     #[param(nullable = false, min_length = 1)]
     values: Option<String>,
-    /// `[NAME=]PATH`, likewise for up to 8 dimensions.
+    /// The fields that hold the dimensions: up to 8 comma-separated `[NAME=]PATH` entries, as in
+    /// `values`.
     #[param(nullable = false, min_length = 1)]
     dimensions: Option<String>,
     /// The field that has the revision, instead of `revision`: a whole number, or a time, which
@@ -66,7 +68,7 @@ pub(crate) struct MappingParams {
 /// The query of a post.
 #[derive(Debug, Default)]
 pub(crate) struct PostQuery {
-    /// Whether the valid items of a body count without the others.
+    /// Whether valid items are accepted even if other items are invalid.
     pub partial: bool,
     /// Boxed because it is rare: unboxed, it would enlarge the future of every request.
     pub layout: Option<Box<Layout>>,

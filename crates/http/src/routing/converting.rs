@@ -1,4 +1,4 @@
-//! The routes of a node while it converts its store at the start.
+//! The routes of a node while it converts its store at startup.
 //!
 //! Invariant: only `/healthz` succeeds. Every other request gets 503, so that its client retries.
 
@@ -11,7 +11,8 @@ use crate::error::Problem;
 use crate::request::grant::Needed;
 use crate::route_table::RouteTable;
 
-/// Keeps a supervisor from killing a node whose start takes minutes.
+/// Routes that pass liveness probes, so that a supervisor does not kill a node during a long
+/// startup.
 #[must_use]
 pub fn converting_routes() -> Routes {
     let not_yet = async || {

@@ -1,5 +1,4 @@
-//! Logs responses with a 5xx status and refused requests, and adds the id of the request to the
-//! former.
+//! Logs 5xx responses and failed access checks, and adds the request id to 5xx responses.
 //!
 //! Invariant: each combination of route and problem is logged at most once per second. The field
 //! `times` of the log lines adds up to the number of responses, except those of the last second
@@ -37,7 +36,7 @@ pub(crate) fn given_id(heads: &Headers<'_>) -> Option<HeaderValue> {
 
 /// Generates ids for requests without one, and logs 5xx responses.
 pub(crate) struct ErrorLog {
-    /// Distinguishes the ids of this process from those of others.
+    /// A random prefix that distinguishes this process's request ids.
     life: u32,
     made: AtomicU64,
     seen: Mutex<RecentFailures>,
@@ -62,14 +61,14 @@ pub(crate) struct RequestInfo {
     pub method: Method,
     /// The route; `None` if the router determined it.
     pub route: Option<&'static str>,
-    /// The address of its client; none if that uses the socket file.
+    /// The client's IP address; `None` on the Unix socket.
     pub address: Option<IpAddr>,
-    /// What the audit log has about it.
+    /// The pending audit entry, if the request is audited.
     pub audited: Option<Box<Audited>>,
 }
 
 impl ErrorLog {
-    /// Logs a 5xx response or a refusal. The former gets the id of its request.
+    /// Logs a 5xx response or a failed access check. Adds the request id to a 5xx response.
     pub(crate) fn finish(self: &Arc<Self>, answer: &mut Response<ResponseBody>, info: RequestInfo) {
         let status = answer.status();
         if status.is_server_error() {
@@ -92,7 +91,7 @@ impl ErrorLog {
         if let Some(mut problem) = problem {
             problem.set_request_id(&request_id);
             (kind, detail) = problem.told();
-            // It is the length of the replaced body.
+            // The body is replaced, so the old length is stale.
             answer.headers_mut().remove(header::CONTENT_LENGTH);
             *answer.body_mut() = Either::Left(Full::new(to_json(&problem)));
         }
@@ -108,7 +107,7 @@ impl ErrorLog {
         self.note((route, kind), failure);
     }
 
-    /// Logs a request that was refused for whom it comes from.
+    /// Logs a request that failed an access check.
     #[cold]
     fn tell_refused(self: &Arc<Self>, answer: &mut Response<ResponseBody>, info: RequestInfo) {
         let Some(problem) = answer.extensions_mut().remove::<Problem>() else {
@@ -211,11 +210,11 @@ struct LogWindow {
 /// How a 5xx response is handled.
 #[derive(Debug, PartialEq, Eq)]
 enum Handling {
-    /// It is logged now.
+    /// Log the failure now.
     Log(FailedRequest),
-    /// It is counted. A line at this time covers it and those that follow until then.
+    /// Count the failure, and schedule a summary line for this time.
     CountUntil(Instant),
-    /// It is counted for a line that is already scheduled.
+    /// Count the failure towards a line that is already scheduled.
     Count,
 }
 
@@ -241,7 +240,7 @@ impl RecentFailures {
         }
     }
 
-    /// Returns the last response that was counted until now and their number, and resets the count.
+    /// Returns the last counted failure and the count, and starts a new window.
     fn take(&mut self, what: &RouteProblem, now: Instant) -> Option<(FailedRequest, u64)> {
         let window = self.0.get_mut(what)?;
         window.opened = now;

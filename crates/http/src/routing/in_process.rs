@@ -1,7 +1,7 @@
-//! Requests without a connection, for simulations: everything but the bytes of HTTP.
+//! Handles requests without a connection or HTTP framing, for simulations.
 //!
-//! Invariant: the response is that of a connection. A client that disconnects drops its request, as
-//! a connection does.
+//! Invariant: responses are the same as over a connection. In both cases, a client that disconnects
+//! drops its request.
 
 use std::io;
 use std::sync::{Arc, LazyLock};
@@ -20,7 +20,7 @@ use crate::response::JSON;
 use crate::route_table::RouteTable;
 
 impl Routes {
-    /// The routes of the public API, without the API page and the dashboard. They are made quickly.
+    /// Builds the routes of the public API cheaply, without the API page and the dashboard.
     #[must_use]
     pub fn in_process(app: App) -> Self {
         static API: LazyLock<RouteTable<Arc<App>>> = LazyLock::new(|| {

@@ -1,8 +1,8 @@
 //! Answers `OPTIONS`, and adds the headers of the CORS protocol (Fetch, §3.3) to responses for
 //! pages of other origins.
 //!
-//! Invariant: only an origin that the settings name gets these headers. Its responses name the
-//! origin, so that a cache does not serve them to another one.
+//! Invariant: only configured origins get these headers. Responses carry `Vary: origin`, so that a
+//! cache does not serve them to another origin.
 
 use axum::http::request::Parts;
 use axum::http::{HeaderName, HeaderValue, Method, Response, StatusCode, header};

@@ -1,4 +1,4 @@
-//! The way of a request to its handler, and what is done to every response.
+//! Dispatches requests to their handlers, and post-processes every response.
 //!
 //! Invariant: the fast path answers as the router would.
 
@@ -36,8 +36,8 @@ pub(crate) fn table(app: &App) -> RouteTable<Arc<App>> {
     backup::routes(table, app.backups.clone())
 }
 
-/// Adds what every node has: answers to unknown paths and methods, the check of paths, and the
-/// metrics of requests.
+/// Adds the layers that all nodes share: 404 and 405 fallbacks, path validation and request
+/// metrics.
 fn framed<S: Clone + Send + Sync + 'static>(
     router: Router<S>,
     measures: &Arc<RequestMetrics>,

@@ -127,7 +127,7 @@ pub(crate) async fn measure(
     let mut response = next.run(request).await;
     let route = matched.as_ref().map_or(NO_ROUTE, MatchedPath::as_str);
     let status = match response.status() {
-        // What `methods::allowed` makes of it.
+        // Record the status that the client sees after `methods::allowed`.
         StatusCode::METHOD_NOT_ALLOWED if asks_methods => StatusCode::NO_CONTENT,
         status => status,
     };

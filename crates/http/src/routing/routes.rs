@@ -1,4 +1,4 @@
-//! The routes of a node: the checks of access, the router, and what is done to every response.
+//! The routes of a node: access checks, the router, and the post-processing of every response.
 //!
 //! Invariant: no request reaches a handler without its checks of host, origin and key.
 
@@ -44,7 +44,7 @@ pub struct Routes {
 }
 
 pub(super) struct Inner {
-    /// Only at a coordinator.
+    /// `None` unless the node runs a coordinator.
     pub(super) app: Option<Arc<App>>,
     pub(super) index: RouteIndex,
     router: TowerToHyperService<Router>,
@@ -55,7 +55,7 @@ pub(super) struct Inner {
 /// The headers of every response that does not set them itself.
 pub(crate) const COMMON_HEADERS: [(HeaderName, &str); 3] = [
     (header::SERVER, SERVER),
-    // Names of tenants may look like HTML (Fetch, §3.6).
+    // Prevents MIME sniffing, because a tenant's name may look like HTML (Fetch, §3.6).
     (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
     // Without it, a cache may keep a count for as long as it likes (RFC 9111 §4.2.2).
     (header::CACHE_CONTROL, "no-store"),
@@ -90,7 +90,8 @@ impl Routes {
         }
     }
 
-    /// Whether clients show who they are: by API keys, or at a counter by signatures.
+    /// Whether clients authenticate: with API keys at a coordinator, or with signatures at a
+    /// counter.
     pub(crate) fn know_clients(&self) -> bool {
         let app = self.inner.app.as_ref();
         app.is_none_or(|app| app.keys.are_needed())
@@ -184,8 +185,8 @@ impl Routes {
         response
     }
 
-    /// The span of a request. Its id leads to the batches of its items; a request without an id
-    /// gets one.
+    /// Creates a request's tracing span, and generates a request id if needed. The id links the
+    /// request to the batches that carry its items.
     fn request_span(&self, info: &mut RequestInfo, parts: &Parts) -> Span {
         if !tracing::enabled!(Level::DEBUG) {
             return Span::none();
@@ -234,7 +235,7 @@ impl Routes {
         headers: &HeaderMap,
         caller: &Caller,
     ) -> Result<Grant, Problem> {
-        // The operator decides who reaches the listener for probes.
+        // The probe listener needs no key: the operator controls who can reach it.
         let Some(app) = self.inner.app.as_ref().filter(|_| !caller.probes()) else {
             return Ok(Grant::default());
         };
@@ -284,7 +285,7 @@ impl Routes {
         response
     }
 
-    /// Checks that a request which takes something back is not that of a foreign page.
+    /// Rejects a void, erasure, reopening or purge that comes from a cross-origin page.
     fn check_page(&self, parts: &Parts, foreign: &Foreign, caller: &Caller) -> Result<(), Problem> {
         if foreign.is_some() || is_other_page(&parts.headers) {
             return Err(Problem::foreign_origin(
@@ -292,7 +293,7 @@ impl Routes {
                  names them. Use the dashboard, or send the request from a server.",
             ));
         }
-        // Such a page would have no key.
+        // With API keys, DNS rebinding is harmless: the attacker's page has no key.
         let app = self.inner.app.as_ref();
         let has_keys = app.is_some_and(|app| app.keys.are_needed());
         if !has_keys && caller.may_be_rebound(&Headers::of(&parts.headers)) {
@@ -306,7 +307,7 @@ impl Routes {
     }
 }
 
-/// What the audit log will have about a request.
+/// Starts the audit entry of a request, if the request must be audited.
 pub(super) fn audited(
     grant: &Grant,
     needed: Needed,

@@ -22,14 +22,14 @@ use headcount_rpc::UsageQuery;
 /// The ids that are new in a bucket.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Cohort<'a> {
-    /// The beginning of the bucket, with the offset of the zone.
+    /// The start of the bucket, with the time zone's offset.
     #[schema(format = DateTime)]
     from: &'a str,
-    /// Its end, which is excluded.
+    /// The end of the bucket, exclusive.
     #[schema(format = DateTime)]
     to: &'a str,
-    /// How many of them were seen 0, 1, 2, … buckets later, up to the end of the period. The first
-    /// number is the size of the cohort.
+    /// How many of the cohort's ids were seen 0, 1, 2, … buckets later, up to the end of the
+    /// period. The first number is the size of the cohort.
     active: Vec<u64>,
 }
 
@@ -53,16 +53,16 @@ pub(crate) struct CohortsAnswer<'a> {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]
     erased: bool,
-    /// One for each bucket in order, also those without ids.
+    /// One cohort per bucket, in order, including empty cohorts.
     cohorts: Vec<Cohort<'a>>,
     /// Whether the answer includes everything that the read requires.
     exact: bool,
-    /// Only with several partitions: those whose events are not included, because none of the
-    /// counters that hold them answered in time.
+    /// The partitions whose events are missing, because none of their counters answered in time.
+    /// Only present if the service has several partitions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false, value_type = Vec<u16>)]
     missing_partitions: Vec<Partition>,
-    /// Why the buckets may not be those that were meant; absent if there is no such doubt.
+    /// Warnings that the buckets may differ from what the request intended; absent if none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     warnings: Vec<&'a str>,
@@ -70,8 +70,8 @@ pub(crate) struct CohortsAnswer<'a> {
 
 /// Returns the retention of a tenant: how many of each bucket's new ids were seen again later.
 ///
-/// An id is in the cohort of its earliest time ever, as in `measure=new`; one from before `from` is
-/// in none. There may be 100 buckets.
+/// An id belongs to the cohort of its earliest event, as in `measure=new`. An id that was first
+/// seen before `from` belongs to no cohort. The period may have at most 100 buckets.
 #[utoipa::path(
     get,
     path = "/items/{tenant}/cohorts",

@@ -35,7 +35,7 @@ const TENANTS_ASKED_MAX: usize = 1_000;
 )]
 #[expect(
     dead_code,
-    reason = "used only for the OpenAPI description; `options` parses the parameter"
+    reason = "used only for the OpenAPI description; `QueryParams` parses the parameter"
 )]
 pub(crate) struct TenantText(String);
 
@@ -53,8 +53,8 @@ pub(crate) struct CountAnswer<'t> {
     erased: bool,
     /// Whether the count includes everything that the read requires.
     exact: bool,
-    /// Only with several partitions: those whose items are not included, because none of the
-    /// counters that hold them answered in time.
+    /// The partitions whose items are missing, because none of their counters answered in time.
+    /// Only present if the service has several partitions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false, value_type = Vec<u16>)]
     missing_partitions: Vec<Partition>,
@@ -81,15 +81,15 @@ pub(crate) struct CountsAnswer {
     counts: Vec<TenantCount>,
     /// Whether the counts include everything that the read requires.
     exact: bool,
-    /// Only with several partitions: those whose items are not included, because none of the
-    /// counters that hold them answered in time.
+    /// The partitions whose items are missing, because none of their counters answered in time.
+    /// Only present if the service has several partitions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false, value_type = Vec<u16>)]
     missing_partitions: Vec<Partition>,
 }
 
-/// Answers a read, for as long as its client waits. `query` parses the parameters that are not
-/// options of every read. All parameters are among `known`. Also returns the query.
+/// Parses and runs a read, and returns the query with its result. Rejects parameters that are not
+/// in `known`. The callback `query` parses the route's own parameters.
 pub(crate) async fn read<Q: Divide + ReplicaQuery>(
     app: &App,
     caller: &Caller,
@@ -104,7 +104,7 @@ pub(crate) async fn read<Q: Divide + ReplicaQuery>(
     Ok((query, read))
 }
 
-/// Answers a query, for as long as its client waits.
+/// Runs a query, and cancels it if the client disconnects.
 pub(crate) fn read_with<'a, Q: Divide + ReplicaQuery>(
     app: &'a App,
     caller: &'a Caller,
@@ -115,7 +115,7 @@ pub(crate) fn read_with<'a, Q: Divide + ReplicaQuery>(
     caller.read(options, read)
 }
 
-/// Returns the count of a tenant: the number of distinct ids that were accepted, less its voids.
+/// Returns the count of a tenant: the number of distinct ids that were accepted and are not voided.
 #[utoipa::path(
     get,
     path = COUNT_ROUTE,
@@ -161,7 +161,7 @@ pub(crate) async fn count(
 
 /// Returns the counts of several tenants, all read at one moment.
 ///
-/// If there are several partitions, it is one moment in each.
+/// With several partitions, the read is atomic per partition, not across partitions.
 #[utoipa::path(
     get,
     path = "/counts",

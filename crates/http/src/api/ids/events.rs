@@ -1,6 +1,6 @@
 //! `POST /events`.
 //!
-//! Invariant: an event is an item with a time. Its post has the promises and limits of any other.
+//! Invariant: an event is an item with a time, and has the same guarantees and limits.
 
 use std::sync::Arc;
 
@@ -23,16 +23,16 @@ pub(crate) const EVENTS_ROUTE: &str = "/events";
 
 /// Counts events: items with a time, for usage by period.
 ///
-/// Everything said of `POST /items` holds here, and each event is also in the count of its tenant.
-/// An event without `time` gets the time of the coordinator's clock, so its retry may fall into a
-/// later period.
+/// Behaves like `POST /items`, and each event's id is also included in its tenant's count. An event
+/// without `time` is timestamped by the coordinator, so a retry may fall into a later period.
 ///
-/// CloudEvents 1.0 are taken in structured, batched and binary mode. In binary mode the attributes
-/// are the headers `ce-specversion`, `ce-type`, `ce-source`, `ce-id`, `ce-subject` and `ce-time`,
-/// percent-encoded; the body may then have any type, and is ignored.
+/// CloudEvents 1.0 are accepted in structured, batched and binary mode. In binary mode the
+/// attributes are the headers `ce-specversion`, `ce-type`, `ce-source`, `ce-id`, `ce-subject` and
+/// `ce-time`, percent-encoded; the body may then have any type, and is ignored.
 ///
-/// With `id_field`, `tenant_field`, `time_field`, `tenant` or `tz`, JSON and NDJSON are taken as
-/// they are, and `value` is ignored. The types of CloudEvents take none of these.
+/// To post existing JSON or NDJSON records unchanged, describe them with `id_field`,
+/// `tenant_field`, `time_field`, `tenant` or `tz`. A `value` field is then ignored. These
+/// parameters are not allowed with the CloudEvents media types.
 #[utoipa::path(
     post,
     path = EVENTS_ROUTE,

@@ -1,6 +1,6 @@
 //! `POST /items`, `GET /items/{tenant}/ids/{id}`.
 //!
-//! Invariant: of an item, only `id` and `tenant` are read: it may have any other field.
+//! Invariant: only an item's `id` and `tenant` are read. Any other field is allowed.
 
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ use headcount_rpc::ContainsQuery;
 /// The route of posts of items.
 pub(crate) const ITEMS_ROUTE: &str = "/items";
 
-/// The problems with which a post can be answered.
+/// The error responses of a post.
 #[derive(IntoResponses)]
 #[expect(dead_code, reason = "used only for the OpenAPI description")]
 pub(crate) enum PostProblems {

@@ -1,7 +1,7 @@
 //! `GET /tenants`.
 //!
-//! Invariant: each page is read at one moment. Neither a page nor its cursor shows a tenant that
-//! the key of the request may not name.
+//! Invariant: each page is read at one moment. Neither a page nor its cursor reveals a tenant that
+//! the request's API key may not access.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ const PAGE_DEFAULT: u64 = 100;
 
 static LARGE_PAGES: Semaphore = Semaphore::const_new(LARGE_PAGES_MAX);
 
-/// Which tenants a page has.
+/// The parameters that select a page of tenants.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Query)]
 #[expect(
@@ -49,8 +49,8 @@ pub(super) struct PageParams {
     /// Lists only tenants with this prefix.
     #[param(nullable = false, max_length = 256)]
     prefix: Option<String>,
-    /// Maximum number of tenants in the page; 100 by default. A page may have fewer although more
-    /// follow: only the last one has no `next_cursor`.
+    /// Maximum number of tenants in the page; 100 by default. A page may be short even though more
+    /// follow. Only the last page has no `next_cursor`.
     #[param(nullable = false, minimum = 1, maximum = 10_000)]
     limit: Option<u64>,
     /// The `next_cursor` of the previous page.
@@ -68,14 +68,14 @@ pub(super) struct PageParams {
 pub(crate) struct TenantsAnswer {
     /// The tenants, in ascending order of the bytes of their names.
     tenants: Vec<TenantCount>,
-    /// Pass it as `cursor` to get the next page. Absent on the last page.
+    /// Pass this value as `cursor` to get the next page. Absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     next_cursor: Option<String>,
     /// Whether the counts include everything that the read requires.
     exact: bool,
-    /// Only with several partitions: those whose items are not included, because none of the
-    /// counters that hold them answered in time.
+    /// The partitions whose items are missing, because none of their counters answered in time.
+    /// Only present if the service has several partitions.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     #[schema(required = false, value_type = Vec<u16>)]
     missing_partitions: BTreeSet<Partition>,
@@ -126,8 +126,8 @@ pub(super) struct TenantsPage {
     pub(super) missing_partitions: BTreeSet<Partition>,
 }
 
-/// Reads the first tenants of `range` that the request may name. If it waits for an exact answer in
-/// vain, it changes `options` so that further reads do not.
+/// Reads the first tenants in `range` that the request may access. If the wait for an exact answer
+/// times out, relaxes `options` so that further reads do not wait again.
 pub(super) async fn page(
     app: &App,
     caller: &Caller,
@@ -156,7 +156,7 @@ pub(super) async fn page(
         let read = part.read(app, caller, options.clone()).await?;
         exact &= read.exact;
         if !read.exact && read.missing.is_empty() {
-            // Each further part would wait as long for the same, in vain.
+            // Further parts would only run into the same timeout.
             (options.consistency, options.after) = (Consistency::Eventual, None);
             options.also_after.clear();
         }
@@ -184,7 +184,7 @@ pub(super) fn range(query: &QueryParams) -> Result<TenantRange, Problem> {
     })
 }
 
-/// Takes a permit for a large page. If there is none, the page becomes a small one.
+/// Takes a permit for a large page. If no permit is free, lowers `limit` to a small page.
 fn admit<'a>(limit: &mut usize, permits: &'a Semaphore) -> Option<SemaphorePermit<'a>> {
     if *limit <= SMALL_PAGE_TENANTS {
         return None;
@@ -199,9 +199,9 @@ fn admit<'a>(limit: &mut usize, permits: &'a Semaphore) -> Option<SemaphorePermi
 /// A part of the tenants that is read at one moment.
 #[derive(Debug, PartialEq, Eq)]
 enum Part {
-    /// Those of a range.
+    /// The tenants in a range.
     Range(TenantRange),
-    /// Those of these names that have items or readings, up to a number.
+    /// The named tenants that have items or readings, up to a limit.
     Names(Vec<TenantName>, usize),
 }
 
@@ -222,7 +222,7 @@ impl Part {
                 let read = read_with(app, caller, &asked, options.clone()).await?;
                 let mut counted = Vec::new();
                 for (name, count) in asked.0.iter().zip(read.value) {
-                    // After an answer that is not exact, each further read would wait in vain.
+                    // After an inexact answer, further reads would only time out too.
                     let may_ask = counted.len() <= limit
                         && (read.exact || options.consistency == Consistency::Eventual);
                     if count > 0 || may_ask && is_listed(app, caller, name, &options).await? {
@@ -258,7 +258,7 @@ async fn is_listed(
     Ok(read.value.0.first().is_some_and(|(first, _)| first == name))
 }
 
-/// The tenants with a prefix that a request may name, ascending.
+/// The tenants with `prefix` that the request may access, as ascending spans.
 pub(crate) fn spans(grant: &Grant, prefix: &str) -> Vec<TenantSpan> {
     let Some(key) = grant.restricted() else {
         return vec![TenantSpan::Prefix(prefix.to_owned())];
@@ -282,7 +282,7 @@ fn parts_of(key: &AccessKey, range: &TenantRange) -> Vec<Part> {
     let follows = |name: &str| range.after.as_deref().is_none_or(|after| name > after);
     let mut prefixes: Vec<&str> = key.prefixes.iter().map(String::as_str).collect();
     prefixes.sort_unstable();
-    // A prefix that begins with another one shows nothing more.
+    // Drop prefixes that a shorter prefix already covers.
     prefixes.dedup_by(|next, kept| next.starts_with(*kept));
     let is_covered = |name: &str| prefixes.iter().any(|prefix| name.starts_with(prefix));
     let mut names: Vec<&TenantName> = key.tenants.iter().collect();
@@ -344,7 +344,7 @@ mod tests {
         new.make().expect("a key").0
     }
 
-    /// What a part shows of all tenants.
+    /// The page that reading `part` would return from the tenants `all`.
     fn shown(part: &Part, all: &BTreeSet<String>) -> (Vec<String>, bool) {
         match part {
             Part::Names(names, limit) => {
@@ -376,7 +376,7 @@ mod tests {
     }
 
     proptest! {
-        /// The pages of a key are all tenants that it allows, each once, in order.
+        /// Paging with a key lists every tenant that the key allows, once and in order.
         #[test]
         fn the_pages_of_a_key_have_what_it_allows(
             all in prop::collection::btree_set("[a-c]{1,3}", 0..20),

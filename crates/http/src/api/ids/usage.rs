@@ -34,23 +34,23 @@ use headcount_runtime::clock::now_ms;
 #[into_params(parameter_in = Query)]
 #[expect(
     dead_code,
-    reason = "used only for the OpenAPI description; `period` parses the parameters"
+    reason = "used only for the OpenAPI description; `schedule` parses the parameters"
 )]
 pub(crate) struct PeriodParams {
     /// The beginning: a date in `tz`, or an instant. For events it must be on a quarter-hour; for
     /// meters it may be any millisecond.
     #[param(example = "2025-05-01")]
     from: String,
-    /// The end, which is excluded; by default that of the present quarter-hour.
+    /// The end, exclusive. Defaults to the end of the current quarter-hour.
     #[param(nullable = false, example = "2025-06-01")]
     to: Option<String>,
-    /// The length of a bucket; without it, the period is one bucket. Boundary k is `from` plus k
-    /// steps: elapsed time for `15m` and `hour`, the calendar of `tz` for the others. The last
-    /// bucket ends at `to`. There may be 10,000 buckets.
+    /// The length of a bucket. By default, the whole period is one bucket. Bucket k starts at
+    /// `from` plus k steps. `15m` and `hour` are elapsed time, and longer steps follow the calendar
+    /// of `tz`. The last bucket ends at `to`. At most 10,000 buckets are allowed.
     #[param(inline, nullable = false)]
     step: Option<StepParam>,
-    /// An IANA time zone. Without it, the calendar has the offset of `from`, or else that of UTC,
-    /// and boundaries are written in UTC.
+    /// An IANA time zone. By default, the calendar uses the offset of `from`, or UTC if `from` has
+    /// no offset, and boundaries are returned in UTC.
     #[param(nullable = false, example = "Europe/Berlin")]
     tz: Option<String>,
 }
@@ -63,14 +63,15 @@ pub(crate) struct MeasureParams {
     /// What to count; `distinct` by default.
     #[param(inline, nullable = false)]
     measure: Option<MeasureParam>,
-    /// Makes each bucket count the ids of so many steps that end with it, also before `from`:
-    /// with `step=day`, 30 gives monthly active users for each day. `total` stays that of the
-    /// period. It needs `step` and `measure=distinct`.
+    /// A rolling window, in steps. For example, `step=day&window=30` gives monthly active users for
+    /// each day. Each bucket counts the ids in the window that ends with the bucket, even if the
+    /// window starts before `from`. `total` still covers only the period. Requires `step` and
+    /// `measure=distinct`.
     #[param(nullable = false, minimum = 1, maximum = 10_000)]
     window: Option<u16>,
 }
 
-/// Describes [`Step`], whose crate knows nothing of OpenAPI.
+/// The schema of [`Step`], whose crate does not depend on utoipa.
 struct StepParam;
 
 impl ToSchema for StepParam {}
@@ -82,7 +83,7 @@ impl PartialSchema for StepParam {
     }
 }
 
-/// Describes [`Measure`] likewise.
+/// The schema of [`Measure`].
 struct MeasureParam;
 
 impl ToSchema for MeasureParam {}
@@ -100,16 +101,16 @@ impl PartialSchema for MeasureParam {
     }
 }
 
-/// A part of a period.
+/// One time bucket of a period.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Bucket<'a> {
-    /// Its beginning, with the offset of the zone.
+    /// The start of the bucket, with the time zone's offset.
     #[schema(format = DateTime)]
     from: &'a str,
-    /// Its end, which is excluded.
+    /// The end of the bucket, exclusive.
     #[schema(format = DateTime)]
     to: &'a str,
-    /// The number of its ids, or of those of the window that ends with it.
+    /// The number of ids in the bucket or, with `window`, in the window that ends with the bucket.
     count: u64,
 }
 
@@ -128,28 +129,29 @@ pub(crate) struct UsageAnswer<'a> {
     tenant: &'a str,
     /// The measure.
     measure: &'a str,
-    /// The steps whose ids each bucket counts; absent without the parameter.
+    /// The length of the rolling window, in steps; absent without the `window` parameter.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     window: Option<u16>,
     /// The time zone.
     tz: &'a str,
-    /// The ids of the whole period, each once. For `distinct`, that is not the sum of the buckets.
+    /// The number of ids in the whole period, each counted once. For `distinct`, this is not the
+    /// sum of the buckets.
     total: u64,
     /// `true` if the tenant is erased; otherwise absent.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]
     erased: bool,
-    /// All buckets in order, also those without ids.
+    /// All buckets in order, including empty ones.
     buckets: Vec<Bucket<'a>>,
     /// Whether the answer includes everything that the read requires.
     exact: bool,
-    /// Only with several partitions: those whose events are not included, because none of the
-    /// counters that hold them answered in time.
+    /// The partitions whose events are missing, because none of their counters answered in time.
+    /// Only present if the service has several partitions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false, value_type = Vec<u16>)]
     missing_partitions: Vec<Partition>,
-    /// Why the buckets may not be those that were meant; absent if there is no such doubt.
+    /// Warnings that the buckets may differ from what the request intended; absent if none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     warnings: Vec<&'a str>,
@@ -160,9 +162,9 @@ pub(crate) struct UsageAnswer<'a> {
 pub(crate) struct TenantUsage<'a> {
     /// The tenant.
     tenant: &'a str,
-    /// The ids of the whole period, each once.
+    /// The number of ids in the whole period, each counted once.
     total: u64,
-    /// All buckets in order, also those without ids.
+    /// All buckets in order, including empty ones.
     buckets: Vec<Bucket<'a>>,
 }
 
@@ -171,7 +173,7 @@ pub(crate) struct TenantUsage<'a> {
 pub(crate) struct UsagePage<'a> {
     /// `distinct` or `new`.
     measure: &'a str,
-    /// The steps whose ids each bucket counts; absent without the parameter.
+    /// The length of the rolling window, in steps; absent without the `window` parameter.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     window: Option<u16>,
@@ -179,18 +181,18 @@ pub(crate) struct UsagePage<'a> {
     tz: &'a str,
     /// The tenants, in ascending order of the bytes of their names.
     tenants: Vec<TenantUsage<'a>>,
-    /// Pass it as `cursor` to get the next page. Absent on the last page.
+    /// Pass this value as `cursor` to get the next page. Absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     next_cursor: Option<String>,
     /// Whether the page includes everything that the read requires.
     exact: bool,
-    /// Only with several partitions: those whose events are not included, because none of the
-    /// counters that hold them answered in time.
+    /// The partitions whose events are missing, because none of their counters answered in time.
+    /// Only present if the service has several partitions.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     #[schema(required = false, value_type = Vec<u16>)]
     missing_partitions: BTreeSet<Partition>,
-    /// Why the buckets may not be those that were meant; absent if there is no such doubt.
+    /// Warnings that the buckets may differ from what the request intended; absent if none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     warnings: Vec<&'a str>,
@@ -243,8 +245,9 @@ pub(crate) async fn get_usage(
 
 /// Returns the usage of all tenants in a period, in pages.
 ///
-/// It has the tenants of `GET /tenants`, also those without events in the period. A page has at
-/// most 1,000 tenants and 100,000 buckets. Give `to`, so that all pages have the same period.
+/// Lists the same tenants as `GET /tenants`, including tenants without events in the period. A page
+/// has at most 1,000 tenants and 100,000 buckets. Pass `to`, so that all pages cover the same
+/// period.
 #[utoipa::path(
     get,
     path = "/usage",
@@ -300,12 +303,12 @@ pub(crate) fn key_name(grant: &Grant) -> Option<String> {
     grant.key().map(|key| key.name.to_string())
 }
 
-/// What [`PeriodParams`] and [`MeasureParams`] ask for.
+/// The parsed [`PeriodParams`] and [`MeasureParams`].
 struct Question {
     schedule: Schedule,
     measure: Measure,
     window: Option<NonZero<u16>>,
-    /// The buckets that are read: with a window, also earlier ones.
+    /// The buckets to read. With a window, they start before the requested period.
     period: Period,
 }
 
@@ -356,7 +359,7 @@ pub(super) fn schedule(params: &QueryParams) -> Result<Schedule, Problem> {
     schedule_at(Resolution::Quarter, params)
 }
 
-/// The same with any resolution.
+/// Like [`schedule`], with the given resolution.
 pub(crate) fn schedule_at(
     resolution: Resolution,
     params: &QueryParams,
@@ -365,7 +368,7 @@ pub(crate) fn schedule_at(
     schedule_from(params.one("from")?.ok_or_else(missing)?, resolution, params)
 }
 
-/// The same with this `from`.
+/// Like [`schedule_at`], with an explicit `from`.
 pub(crate) fn schedule_from(
     from: &str,
     resolution: Resolution,
@@ -391,7 +394,7 @@ pub(crate) fn schedule_from(
     schedule.map_err(|error| invalid(&error))
 }
 
-/// Reads the usage of the only tenant of a query, within the share of who asks.
+/// Runs a single-tenant usage query, within the concurrency limit of the query's share.
 pub(super) async fn read_one(
     app: &App,
     caller: &Caller,

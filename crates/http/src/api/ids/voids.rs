@@ -1,6 +1,6 @@
 //! `POST /voids`, `DELETE /items/{tenant}/ids/{id}`.
 //!
-//! Invariant: a void has the promises and limits of an item, and never a time.
+//! Invariant: a void has the same guarantees and limits as an item, and never has a time.
 
 use std::sync::Arc;
 
@@ -22,10 +22,10 @@ use crate::response::{Whole, json};
 use headcount_model::{GroupName, TenantItems};
 use headcount_parse::{ERASED, ItemError, ParseError};
 
-/// Voids ids: they leave the count and every period, for ever.
+/// Voids ids: removes them from the count and from every period, permanently.
 ///
-/// It does not matter whether an item or its void comes first. Bodies and limits are those of
-/// `POST /items`. Responds once all voids are durable. It is always safe to post them again.
+/// An item and its void may arrive in either order. Bodies and limits are the same as for
+/// `POST /items`. Responds once all voids are durable. Posting them again is always safe.
 #[utoipa::path(
     post,
     path = "/voids",
@@ -101,7 +101,7 @@ pub(crate) async fn void_item(
     void_one(&app, &grant, earlier, grant.tenant(&name)?.voids(), &id).await
 }
 
-/// Adds an id to a group of voids.
+/// Writes the void of one id to `group`.
 pub(crate) async fn void_one(
     app: &App,
     grant: &Grant,

@@ -1,12 +1,12 @@
-//! Asks a question about readings, within the limits on reads and on their memory.
+//! Runs queries over readings, within the limits on concurrency and memory.
 //!
-//! Invariant: a read that may build more than [`UNWEIGHED_BYTES_MAX`] holds a permit for that
-//! memory until its answer is written.
+//! Invariant: a read that may allocate more than [`UNWEIGHED_BYTES_MAX`] holds a permit for that
+//! memory until its answer is serialized.
 //!
-//! Each partition builds a whole page, so a page shrinks with their number. Most pages are far
-//! smaller than their limits, and should not wait for large ones. So a tenant's first page is tried
-//! small. If a tenant has more distinct values than all partitions may send at once, a last attempt
-//! asks for that tenant alone, from one partition after the other.
+//! Each partition builds a full page, so the page limits shrink as the number of partitions grows.
+//! Most pages are far below their limits, and should not queue behind large pages. So a tenant's
+//! first page is first tried with small limits. If a tenant has more distinct values than all
+//! partitions may send at once, a last attempt queries only that tenant, one partition at a time.
 
 use std::time::Duration;
 
@@ -26,13 +26,13 @@ use headcount_model::{
 };
 use headcount_rpc::MeterQuery;
 
-/// A read that builds no more needs no permit for it.
+/// A read that allocates at most this much needs no memory permit.
 const UNWEIGHED_BYTES_MAX: usize = 2 << 20;
-/// The memory of a tenant, a group or an entry besides its cells and texts.
+/// The memory overhead of a tenant, a group or an entry, excluding its cells and strings.
 const ROW_BYTES: usize = 160;
 /// Besides the pages of the partitions, a read holds a copy of one, and the answer as JSON.
 const FURTHER_COPIES: usize = 3;
-/// The memory of a [member](headcount_model::ValueSet): as JSON, decoded, and in the sum.
+/// The memory per member of a [`headcount_model::ValueSet`]: as JSON, decoded, and merged.
 const MEMBER_BYTES: usize = 54;
 
 /// An answer, with the permit for its memory.
@@ -41,7 +41,7 @@ pub(super) struct Held {
     _memory: Option<[OwnedSemaphorePermit; 2]>,
 }
 
-/// Who reads.
+/// The context of a request that reads meters.
 #[derive(Clone, Copy)]
 pub(super) struct MeterReads<'a> {
     pub(super) app: &'a App,
@@ -49,7 +49,7 @@ pub(super) struct MeterReads<'a> {
     pub(super) grant: &'a Grant,
 }
 
-/// The most memory of a page in all of so many partitions, in bytes.
+/// An upper bound on the memory that a page needs across all partitions, in bytes.
 fn page_bytes(asked: &PageOf, partitions: usize) -> usize {
     let (tenants, groups) = asked.limits();
     let row = ROW_BYTES + asked.period.buckets() * size_of::<Cell>();
@@ -59,7 +59,7 @@ fn page_bytes(asked: &PageOf, partitions: usize) -> usize {
         + asked.members_max() * MEMBER_BYTES * partitions
 }
 
-/// The same page with limits that fit into so many bytes, if any do.
+/// Lowers the limits of `asked` so that the page fits into `bytes_max`, as far as possible.
 fn shrunk(asked: &PageOf, partitions: usize, mut bytes_max: usize) -> PageOf {
     let mut shrunk = asked.clone();
     let mut distinct = shrunk.distinct.take();
@@ -80,7 +80,8 @@ fn shrunk(asked: &PageOf, partitions: usize, mut bytes_max: usize) -> PageOf {
     }
 }
 
-/// An attempt that is not exact has used up the read's timeout. Returns whether that is so.
+/// Returns whether `attempt` used up the read's timeout, which an inexact result implies. If so,
+/// zeroes the timeout for further attempts.
 fn stop_waiting_if_late(attempt: &Held, options: &mut ReadOptions) -> bool {
     let is_late = !attempt.read.exact && options.consistency != Consistency::Eventual;
     if is_late {
@@ -100,7 +101,7 @@ fn too_many_values(tenant: &TenantName, next: Option<PageEnd>) -> Problem {
     ))
 }
 
-/// Why lists and periods between any instants are refused, and what happens meanwhile.
+/// During an upgrade, explains why lists and periods that are not on quarter-hours are rejected.
 pub(crate) fn older_format(app: &App) -> Option<String> {
     let awaited = app.coordinator.awaited_for_lists()?;
     let remedy = if awaited.is_empty() {
@@ -136,7 +137,7 @@ impl MeterReads<'_> {
             drop(held);
             // Boxed, because it is rare.
             held = Box::pin(self.large_tenant(asked, tenant, options)).await?;
-            // Only the first answer shows that no tenant precedes this one.
+            // The first result matters too: it alone proves that no tenant precedes this one.
             held.read.exact &= exact;
             held.read.missing.extend(missing);
         }
@@ -198,7 +199,7 @@ impl MeterReads<'_> {
         Ok(held)
     }
 
-    /// Asks a question whose answer is small.
+    /// Runs a query whose result is too small to need a memory permit.
     pub(super) async fn ask(
         self,
         question: MeterQuestion,
@@ -207,7 +208,8 @@ impl MeterReads<'_> {
         Ok(self.weighed(question, 0, options).await?.read)
     }
 
-    /// Asks a question that may build so many bytes, once its share has room for it.
+    /// Runs a query that may allocate up to `bytes`, once its share has a free slot and enough
+    /// memory.
     async fn weighed(
         self,
         question: MeterQuestion,

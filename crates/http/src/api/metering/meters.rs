@@ -1,7 +1,7 @@
 //! `GET /meters` and `GET /meters/{meter}`, and the same below `/items/{tenant}`.
 //!
-//! Invariant: numbers are decimal strings, which no reader rounds. The total of a tenant is on one
-//! page of an invoice run, and limits apply after the partitions are added up.
+//! Invariant: numbers are decimal strings, so that no JSON parser rounds them. A tenant's total
+//! appears on exactly one page of an invoice run, and limits apply after merging the partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -44,7 +44,7 @@ struct MeterParam {
     meter: NameText,
 }
 
-/// Which tenants an invoice run has.
+/// The parameters that select the tenants of an invoice run.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Query)]
 #[expect(dead_code, reason = "used only for the OpenAPI description")]
@@ -57,41 +57,41 @@ struct RunParams {
     at_least: Option<String>,
 }
 
-/// A part of a period.
+/// One time bucket of a period.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct MeterBucket<'a> {
-    /// Its beginning, with the offset of the zone.
+    /// The start of the bucket, with the time zone's offset.
     #[schema(format = DateTime)]
     from: &'a str,
-    /// Its end, which is excluded.
+    /// The end of the bucket, exclusive.
     #[schema(format = DateTime)]
     to: &'a str,
-    /// A decimal number without an exponent; null for `max` and `latest` of nothing.
+    /// A decimal number without an exponent; null for `max` and `latest` of an empty bucket.
     #[schema(value_type = Option<String>, required)]
     value: Option<Decimal>,
 }
 
-/// The measure of some readings.
+/// A measure of a set of readings, in total and by bucket.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Measured<'a> {
-    /// That of the whole period, like the value of a bucket.
+    /// The measure over the whole period, in the same format as a bucket's `value`.
     #[schema(value_type = Option<String>, required)]
     total: Option<Decimal>,
-    /// All buckets in order, also empty ones.
+    /// All buckets in order, including empty ones.
     buckets: Vec<MeterBucket<'a>>,
 }
 
 /// The readings that share some dimensions.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct MeterGroup<'a> {
-    /// The dimensions of `by`; null for a missing one.
+    /// The group's value for each dimension in `by`; null if its readings lack the dimension.
     #[schema(value_type = BTreeMap<String, Option<String>>)]
     dimensions: BTreeMap<&'a str, Option<&'a str>>,
     #[serde(flatten)]
     measured: Measured<'a>,
 }
 
-/// What every read of a meter answers.
+/// The fields that all responses about a meter share.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct MeterFrame<'a> {
     /// The meter.
@@ -104,25 +104,25 @@ pub(crate) struct MeterFrame<'a> {
     of: Option<&'a str>,
     /// The time zone.
     tz: &'a str,
-    /// Pass it as `cursor` to get the next page. Absent on the last page.
+    /// Pass this value as `cursor` to get the next page. Absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     next_cursor: Option<String>,
     /// Whether the answer includes everything that the read requires.
     exact: bool,
-    /// Only with several partitions: those whose readings are not included, because none of the
-    /// counters that hold them answered in time.
+    /// The partitions whose readings are missing, because none of their counters answered in time.
+    /// Only present if the service has several partitions.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     #[schema(required = false, value_type = Vec<u16>)]
     missing_partitions: BTreeSet<Partition>,
-    /// Why the buckets, the meter or a dimension may not be those that were meant; absent if there
-    /// is no such doubt. Only the first page warns of names.
+    /// Warnings that the buckets, the meter or a dimension may differ from what the request
+    /// intended; absent if none. Only the first page warns about unknown names.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     warnings: Vec<&'a str>,
 }
 
-/// A meter of a tenant. Total and buckets are those of all groups, on every page.
+/// A meter of a tenant. On every page, `total` and `buckets` cover all groups.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct MeterAnswer<'a> {
     /// The tenant.
@@ -133,7 +133,8 @@ pub(crate) struct MeterAnswer<'a> {
     erased: bool,
     #[serde(flatten)]
     measured: Measured<'a>,
-    /// Only with `by`: the groups that have a reading in the period, bytewise, null first.
+    /// Only with `by`: the groups that have a reading in the period, sorted bytewise with null
+    /// first.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     groups: Option<Vec<MeterGroup<'a>>>,
@@ -146,19 +147,20 @@ pub(crate) struct MeterAnswer<'a> {
 pub(crate) struct TenantMeter<'a> {
     /// The tenant.
     tenant: &'a str,
-    /// `true` if an earlier page has its total, its buckets and its first groups; otherwise absent.
+    /// `true` if the tenant's total, buckets and first groups were on an earlier page; otherwise
+    /// absent.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]
     continued: bool,
-    /// The measure of the whole period; null for `max` and `latest` of nothing.
+    /// The measure over the whole period; null for `max` and `latest` without readings.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, value_type = Option<String>)]
     total: Option<Option<Decimal>>,
-    /// All buckets in order, also empty ones.
+    /// All buckets in order, including empty ones.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     buckets: Option<Vec<MeterBucket<'a>>>,
-    /// Only with `by`: its groups on this page.
+    /// Only with `by`: the tenant's groups on this page.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     groups: Option<Vec<MeterGroup<'a>>>,
@@ -188,7 +190,7 @@ pub(crate) struct MeterNames {
 pub(crate) struct MetersAnswer<'a> {
     /// The tenant.
     tenant: &'a str,
-    /// Those in which any reading counts, ascending.
+    /// The meters in which any reading counts, ascending.
     meters: Vec<MeterNames>,
     /// `true` if there are more than 100,000 names, of which some are left out; otherwise absent.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -216,7 +218,7 @@ fn warnings<'a>(schedule: &Schedule, unknown: &'a [String]) -> Vec<&'a str> {
     schedule.warning().into_iter().chain(unknown).collect()
 }
 
-/// Writes the cells of a page.
+/// Converts the cells of a page into response types.
 struct Writer<'a> {
     asked: &'a PageOf,
     boundaries: &'a [String],
@@ -324,8 +326,8 @@ pub(crate) async fn get_meter(
 
 /// Returns a meter of all tenants that have it, in pages: the invoice run.
 ///
-/// It also has those without readings in the period. A page has at most 1,000 tenants and 100,000
-/// buckets. Give `to`, so that all pages have the same period.
+/// Includes tenants without readings in the period. A page has at most 1,000 tenants and 100,000
+/// buckets. Pass `to`, so that all pages cover the same period.
 #[utoipa::path(
     get,
     path = "/meters/{meter}",
@@ -399,7 +401,7 @@ pub(crate) async fn get_meter_run(
     app.large_answer(&grant, &answer)
 }
 
-/// Reads a page of the tenants that have reached `least`. It passes over pages without any.
+/// Reads a page of the tenants whose total has reached `least`, skipping pages without a match.
 async fn read_run(
     reads: MeterReads<'_>,
     asked: &PageOf,

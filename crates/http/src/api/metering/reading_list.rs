@@ -1,7 +1,7 @@
 //! `GET /items/{tenant}/readings`: the readings behind a total.
 //!
-//! Invariant: an entry has the form of a post, and only the values that count. So a list adds up to
-//! the meter's sum and count, and posting it elsewhere gives the same.
+//! Invariant: an entry has the format of a posted reading, and contains only the values that count.
+//! So a list adds up to the meter's sum and count, and posting the list elsewhere reproduces both.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -28,11 +28,11 @@ use headcount_model::{
     VersionParts,
 };
 
-/// The entries of a page without `limit`.
+/// The default number of entries per page.
 const LIMIT_DEFAULT: usize = 1_000;
-/// The most parameters `meter`.
+/// Maximum number of `meter` parameters.
 const METERS_MAX: usize = 256;
-/// Before every reading, in every zone.
+/// A date that precedes every reading, in every time zone.
 const BEGINNING: &str = "1969-01-01";
 
 /// What a list selects.
@@ -43,24 +43,25 @@ pub(crate) struct ListParams {
     /// The beginning: a date in `tz`, or an instant. Without it, the list has no lower bound.
     #[param(nullable = false, example = "2025-05-01")]
     from: Option<String>,
-    /// The end, which is excluded. With `from`, it is by default that of the present quarter-hour,
-    /// as for a meter. Without either, the list has all readings.
+    /// The end, exclusive. With `from`, the default is the end of the current quarter-hour, as for
+    /// a meter. Without `from` and `to`, all readings are listed.
     #[param(nullable = false, example = "2025-06-01")]
     to: Option<String>,
     /// The IANA time zone of `from` and `to`. The times of entries are in UTC.
     #[param(nullable = false, example = "Europe/Berlin")]
     tz: Option<String>,
-    /// Only readings with a value in this meter, and only that value. Repeat it for several.
+    /// Lists only readings with a value in this meter, and omits their other values. Repeat the
+    /// parameter to select several meters.
     #[param(inline, nullable = false, max_items = 256)]
     meter: Option<Vec<NameText>>,
-    /// `name:value`, as for a meter.
+    /// A `name:value` filter on a dimension, as for a meter.
     #[param(rename = "where", nullable = false, max_items = 256)]
     filter: Option<Vec<String>>,
     /// `asc` (default) gives the oldest first, `desc` the newest.
     #[param(inline, nullable = false)]
     order: Option<OrderParam>,
-    /// The most entries of the page, by default 1,000. A page may have fewer, or none, although
-    /// more follow: only the last one has no `next_cursor`.
+    /// Maximum number of entries in the page; 1,000 by default. A page may be short or empty even
+    /// though more follow. Only the last page has no `next_cursor`.
     #[param(nullable = false, minimum = 1, maximum = 10_000)]
     limit: Option<u64>,
     /// The `next_cursor` of the previous page.
@@ -76,7 +77,7 @@ enum OrderParam {
     Desc,
 }
 
-/// Unix milliseconds, which are written in RFC 3339.
+/// Unix milliseconds, serialized as an RFC 3339 timestamp.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct UtcTime(pub(super) u64);
 
@@ -109,22 +110,23 @@ fn entries<S: Serializer>(all: &&[Entry], to: S) -> Result<S::Ok, S::Error> {
     }))
 }
 
-/// A version that counts. An id whose meters came in different versions has an entry for each.
+/// An effective version of a reading. If an id's meters were posted in different versions, the id
+/// has one entry per version.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct ListedReading<'a> {
-    /// Its id; null if only the hash of that is kept.
+    /// The reading's id; null if only the id's hash is stored.
     #[schema(required)]
     id: Option<&'a str>,
-    /// Its time, in UTC.
+    /// The reading's time, in UTC.
     #[schema(value_type = String, format = DateTime)]
     time: UtcTime,
-    /// Its revision.
+    /// The reading's revision.
     revision: u64,
     /// By meter, the values that count, as decimal numbers without an exponent.
     #[serde(serialize_with = "values")]
     #[schema(value_type = BTreeMap<String, String>)]
     values: VersionParts<'a>,
-    /// Its dimensions.
+    /// The reading's dimensions.
     #[serde(serialize_with = "dimensions")]
     #[schema(value_type = BTreeMap<String, String>)]
     dimensions: VersionParts<'a>,
@@ -139,28 +141,28 @@ pub(crate) struct ReadingsAnswer<'a> {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]
     erased: bool,
-    /// By time. Those of one millisecond have a fixed order.
+    /// The readings, sorted by time. The order within a millisecond is stable.
     #[serde(serialize_with = "entries")]
     #[schema(value_type = Vec<ListedReading>)]
     readings: &'a [Entry],
-    /// Pass it as `cursor` to get the next page. Absent on the last page.
+    /// Pass this value as `cursor` to get the next page. Absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     next_cursor: Option<String>,
     /// Whether the answer includes everything that the read requires.
     exact: bool,
-    /// Only with several partitions: those whose readings are not included, because none of the
-    /// counters that hold them answered in time.
+    /// The partitions whose readings are missing, because none of their counters answered in time.
+    /// Only present if the service has several partitions.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     #[schema(required = false, value_type = Vec<u16>)]
     missing_partitions: BTreeSet<Partition>,
-    /// Why the period may not be the one that was meant; absent if there is no such doubt.
+    /// Warnings that the period may differ from what the request intended; absent if none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     warnings: Vec<&'a str>,
 }
 
-/// The period in Unix milliseconds, and any doubt about it.
+/// Returns the period in Unix milliseconds, with an optional warning.
 fn period(params: &QueryParams) -> Result<(Range<u64>, Option<&'static str>), Problem> {
     let (from, to) = (params.one("from")?, params.one("to")?);
     if from.or(to).is_none() {
@@ -202,8 +204,9 @@ fn list_of(
 
 /// Lists the readings behind a total, in pages.
 ///
-/// While nothing changes, the list adds up to a meter's sum and count for the same period and
-/// `where`. Each page is as of its own moment, and an entry that does not change is in exactly one.
+/// Without concurrent writes, the list adds up to a meter's sum and count for the same period and
+/// `where`. Pages are read at different moments, but an entry that does not change appears on
+/// exactly one page.
 #[utoipa::path(
     get,
     path = "/items/{tenant}/readings",

@@ -1,6 +1,6 @@
-//! `GET /items/{tenant}/readings/{id}`, `GET /readings/by-id`: what counts of ids.
+//! `GET /items/{tenant}/readings/{id}`, `GET /readings/by-id`: look up readings by id.
 //!
-//! Invariant: an id has the same answer alone and among others.
+//! Invariant: both routes give the same answer for an id.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::request::params::{BY_ID_PARAMS, ITEM_PARAMS, PathParams, QueryParams,
 use crate::response::Whole;
 use headcount_model::{Decimal, MeterQuestion, Versions};
 
-/// The most ids of one request.
+/// Maximum number of ids in one request.
 const IDS_MAX: usize = 256;
 
 /// The ids to look up.
@@ -37,42 +37,42 @@ struct ByIdParams {
     id: Vec<String>,
 }
 
-/// What counts of an id in one meter.
+/// The version of a reading that counts in one meter.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Counting<'a> {
     /// A decimal number without an exponent.
     #[schema(value_type = String)]
     value: Decimal,
-    /// Its time, in UTC.
+    /// The reading's time, in UTC.
     #[schema(value_type = String, format = DateTime)]
     time: UtcTime,
-    /// Its revision.
+    /// The reading's revision.
     revision: u64,
-    /// Its dimensions.
+    /// The reading's dimensions.
     #[schema(value_type = BTreeMap<String, String>)]
     dimensions: BTreeMap<&'a str, &'a str>,
 }
 
-/// What counts of an id.
+/// The effective values of a reading.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct ReadingAnswer<'a> {
     /// The tenant.
     tenant: &'a str,
     /// The id.
     id: &'a str,
-    /// Whether it is voided, and so never counts.
+    /// Whether the id is voided, and so never counts.
     voided: bool,
     /// `true` if the tenant is erased; otherwise absent.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]
     erased: bool,
-    /// By meter; empty for an id that is unknown or voided.
+    /// The version that counts in each meter; empty if the id is unknown or voided.
     meters: BTreeMap<String, Counting<'a>>,
     /// Whether the answer includes everything that the read requires.
     exact: bool,
 }
 
-/// What counts of several ids.
+/// The effective values of several readings.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct ReadingsByIdAnswer<'a> {
     /// One answer for each id, in the order of the request.
@@ -95,14 +95,14 @@ fn counting(versions: &Versions) -> BTreeMap<String, Counting<'_>> {
     meters.collect()
 }
 
-/// Returns what counts of a reading in each meter, for disputes.
+/// Returns the effective value of a reading in each meter, for example to settle a dispute.
 #[utoipa::path(
     get,
     path = "/items/{tenant}/readings/{id}",
     tag = "meters",
     params(TenantParam, IdParam, ReadParams),
     responses(
-        (status = 200, description = "What counts of the id.", body = ReadingAnswer),
+        (status = 200, description = "The effective values.", body = ReadingAnswer),
         ReadProblems,
         KeyProblems,
     ),
@@ -135,14 +135,14 @@ pub(crate) async fn get_reading(
     app.large_answer(&grant, &answer)
 }
 
-/// Returns what counts of several readings of one tenant.
+/// Returns the effective values of several readings of one tenant.
 #[utoipa::path(
     get,
     path = "/readings/by-id",
     tag = "meters",
     params(ByIdParams, ReadParams),
     responses(
-        (status = 200, description = "What counts of each id.", body = ReadingsByIdAnswer),
+        (status = 200, description = "The values of each id.", body = ReadingsByIdAnswer),
         ReadProblems,
         KeyProblems,
     ),

@@ -1,6 +1,6 @@
 //! `POST /readings`, `POST /readings/voids`, `DELETE /items/{tenant}/readings/{id}`.
 //!
-//! Invariant: a reading has the promises and limits of an event, and an id that no item shares.
+//! Invariant: readings have the same guarantees and limits as events, but a separate id namespace.
 
 use std::sync::Arc;
 
@@ -29,12 +29,13 @@ pub(crate) const READINGS_ROUTE: &str = "/readings";
 
 /// Adds readings: amounts with a time, for sums by period and dimension.
 ///
-/// Everything said of `POST /events` holds here, but readings are not in the count of their tenant.
-/// For each id and meter the greatest `revision` counts, then the earliest time, then the least
-/// values, then the least dimensions. So a retry is harmless, and a greater revision corrects.
+/// Behaves like `POST /events`, except that readings are not included in their tenant's count. For
+/// each id and meter, the version with the greatest `revision` counts. Ties go to the earliest
+/// time, then the smallest values, then the smallest dimensions. So a retry is harmless, and a
+/// greater revision corrects a reading.
 ///
-/// With `values` or a parameter that names a field, JSON and NDJSON are taken as they are.
-/// CloudEvents need `values`; in binary mode the body is their `data`.
+/// To post existing JSON or NDJSON records unchanged, map their fields with `values` and the other
+/// field parameters. CloudEvents require `values`; in binary mode the body is the event's `data`.
 #[utoipa::path(
     post,
     path = READINGS_ROUTE,
@@ -85,9 +86,9 @@ pub(crate) async fn post_readings(
     post.answer(&query.unwrap_or_default(), headers, body).await
 }
 
-/// Voids the ids of readings: they leave all meters for ever, whatever their revision.
+/// Voids readings by id: removes all their revisions from all meters, permanently.
 ///
-/// Everything said of `POST /voids` holds here. Items with the same ids are left alone.
+/// Behaves like `POST /voids`. Items with the same ids are not affected.
 #[utoipa::path(
     post,
     path = "/readings/voids",

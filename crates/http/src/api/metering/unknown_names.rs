@@ -1,7 +1,8 @@
 //! Warns of a meter or a dimension that none of the selected tenants has.
 //!
-//! Invariant: a mistyped name reads 0, exactly, like a real one without readings. So the names are
-//! read whenever a first page shows nothing of one. A failure of that read only drops the warning.
+//! Invariant: if a first page has no data for a requested name, the name is looked up. Otherwise a
+//! typo would return an exact 0, like a real name without readings. A failed lookup only drops the
+//! warning.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,7 +34,8 @@ fn nearest<'n>(name: &str, known: impl Iterator<Item = &'n String>) -> Option<&'
     known.min_by_key(|candidate| strsim::osa_distance(&name, &candidate.to_lowercase()))
 }
 
-/// If the tenants have no names of the kind, there is one only where that hides readings.
+/// Builds a warning for each unknown name. If there is no known name to suggest, warns only if the
+/// unknown name excludes readings.
 fn warnings_by(asked: &PageOf, names: &BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
     let meter = &asked.meter;
     let Some(dimensions) = names.get(meter) else {
@@ -59,7 +61,7 @@ fn warnings_by(asked: &PageOf, names: &BTreeMap<String, BTreeSet<String>>) -> Ve
 }
 
 impl MeterReads<'_> {
-    /// The warnings about the names of a page that was `read`.
+    /// Returns warnings about the unknown names in `asked`, given the result `read`.
     pub(super) async fn unknown_names(
         self,
         asked: &PageOf,

@@ -33,12 +33,12 @@ pub(crate) struct CountersAnswer {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     last_backup_ms: Option<u64>,
-    /// Why this node takes no events and readings; absent while its clock is plausible.
+    /// Why this node rejects events and readings; absent while its clock is plausible.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     wrong_clock: Option<String>,
-    /// What is not possible until all nodes have agreed on this release's format, and which are
-    /// awaited; absent after that.
+    /// During an upgrade: the features that are unavailable until all nodes have agreed on this
+    /// release's format, and the nodes that have not agreed yet. Otherwise absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     older_format: Option<String>,
@@ -48,22 +48,23 @@ pub(crate) struct CountersAnswer {
 #[derive(Debug, Clone, Copy, Default, Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum CounterState {
-    /// It answers, and has all items that it should have.
+    /// The counter responds, and has all items that it should have.
     Complete,
-    /// It answers, but may lack items.
+    /// The counter responds, but may lack items.
     Incomplete,
-    /// It does not answer.
+    /// The counter does not respond.
     #[default]
     Unreachable,
 }
 
-/// The part of a counter in a move of its partition.
+/// The role of a counter while its partition is being moved.
 #[derive(Debug, Clone, Copy, Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum CounterMove {
-    /// It gets the partition, and this coordinator's setting `counters` does not have that change.
+    /// The partition is moving to this counter, and this coordinator's `counters` setting does not
+    /// reflect the move yet.
     Joining,
-    /// Others have taken its place. It ends once they have everything that it has.
+    /// Other counters have replaced this counter, which stops once they have all its data.
     Leaving,
 }
 
@@ -99,43 +100,43 @@ pub(crate) enum CounterMove {
 pub(crate) struct CounterAnswer {
     /// The name of the counter.
     name: String,
-    /// The partition that it holds; absent if the cluster has only one.
+    /// The counter's partition; absent if the cluster has only one.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     partition: Option<u16>,
-    /// Its part in a move of that partition; absent if it has none.
+    /// The counter's role in a move of the partition; absent if it is not involved in a move.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     moving: Option<CounterMove>,
     /// The state of the counter.
     state: CounterState,
-    /// Why it is unreachable or incomplete, or that batches are missing.
+    /// Why the counter is unreachable or incomplete, or a note that batches are missing.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     reason: Option<String>,
-    /// Time since it reported that it may lack items, in milliseconds.
+    /// Time since the counter reported that it may lack items, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     incomplete_ms: Option<u64>,
-    /// What it does, or waits for, to become complete.
+    /// What the counter is doing, or waiting for, to become complete.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     catch_up: Option<String>,
-    /// From whom it received what it lacked the last time, and why it lacked that; absent if that
-    /// has not happened since it started.
+    /// The source and the cause of the last catch-up; absent if there was none since the counter
+    /// started.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     last_catch_up: Option<String>,
-    /// Time since then, in milliseconds.
+    /// Time since the last catch-up, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     last_catch_up_ms_ago: Option<u64>,
-    /// Its release.
+    /// The release that the counter runs.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     version: Option<String>,
-    /// Why it accepts no deliveries, and what its operator has to do; absent while it accepts them.
-    /// It still answers reads with the items that it has.
+    /// Why the counter accepts no deliveries, and how to fix that; normally absent. Such a counter
+    /// still answers reads from its stored items.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     problem: Option<String>,
@@ -143,7 +144,7 @@ pub(crate) struct CounterAnswer {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     tenants: Option<u64>,
-    /// The number of items that it counts, over all tenants.
+    /// The number of counted items, over all tenants.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     items: Option<u64>,
@@ -156,56 +157,55 @@ pub(crate) struct CounterAnswer {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     corrections: Option<u64>,
-    /// The number of other items and readings that it had counted before, since it started.
+    /// The number of duplicate items and readings since the counter started, excluding corrections.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     duplicates: Option<u64>,
-    /// The mean duration of its last commits, in microseconds.
+    /// The mean latency of recent commits, in microseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     commit_us: Option<u64>,
-    /// A summary of the batches that it has applied.
+    /// A summary of the applied batches.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     position: Option<PositionAnswer>,
-    /// How far it is behind, in milliseconds: the age of the last batch when it was applied, and
-    /// the time since then if further batches wait.
+    /// The counter's lag, in milliseconds: the age of the last batch when it was applied, plus the
+    /// time since then if more batches are waiting.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     lag_ms: Option<u64>,
-    /// When it last answered or announced itself, in milliseconds since the Unix epoch.
+    /// The time of the counter's last response or heartbeat, in milliseconds since the Unix epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     last_seen_ms: Option<u64>,
-    /// Time since it last announced itself, in milliseconds; null for a counter in the same
-    /// process.
+    /// Time since the last heartbeat, in milliseconds; null for a counter in the same process.
     #[schema(required = true)]
     last_seen_ms_ago: Option<u64>,
-    /// The number of appended batches that it has not applied; null if unknown.
+    /// The number of appended batches that the counter has not applied; null if unknown.
     #[schema(required = true)]
     lag_batches: Option<u64>,
-    /// The number of messages in its queue; null if it has no queue, or if unknown.
+    /// The number of messages in the counter's queue; null if there is no queue, or if unknown.
     #[schema(required = true)]
     queue_messages: Option<u64>,
-    /// The URL at which other nodes reach it; null for a counter in the same process.
+    /// The URL at which other nodes reach the counter; null for a counter in the same process.
     #[schema(required = true)]
     url: Option<String>,
-    /// The promise that the configured type of its queue does not keep; absent if it keeps all.
-    /// This is no fault.
+    /// A guarantee that the configured queue type does not provide; absent if all guarantees hold.
+    /// This is not an error.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     caveat: Option<String>,
-    /// What is wrong with the policies of its queue or its placement on the broker's nodes, and the
-    /// remedy; absent if no problem is known. This and the next three fields require the
-    /// coordinator's setting `management-url`.
+    /// A problem with the queue's policies or its placement on the broker's nodes, with the remedy;
+    /// absent if none is known. This field, `queue_members`, `queue_members_online` and
+    /// `broker_nodes` require the coordinator's `management-url` setting.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     warning: Option<String>,
-    /// The nodes of the broker on which its queue has members.
+    /// The broker nodes that hold a replica of the counter's queue.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     queue_members: Option<Vec<String>>,
-    /// Those of these nodes that are online.
+    /// The `queue_members` that are online.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     queue_members_online: Option<Vec<String>>,
@@ -213,25 +213,25 @@ pub(crate) struct CounterAnswer {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     broker_nodes: Option<u64>,
-    /// The number of batches that were delivered again, since it started.
+    /// The number of redelivered batches since the counter started.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     redeliveries: Option<u64>,
-    /// The number of snapshots of other counters that it has ingested, since it started.
+    /// The number of snapshots ingested from peers since the counter started.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     snapshots: Option<u64>,
-    /// The number of batches whose sequence arrived before with different content, since it
+    /// The number of batches that repeated a sequence with different content, since the counter
     /// started. This happens if two coordinators use the same epoch, for example after a running
     /// machine was cloned.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     forks: Option<u64>,
-    /// The size of its files, in bytes.
+    /// The size of the counter's files, in bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     disk_bytes: Option<u64>,
-    /// The free space on its file system, in bytes; absent if unknown.
+    /// The free space on the counter's file system, in bytes; absent if unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     disk_free_bytes: Option<u64>,
@@ -239,13 +239,15 @@ pub(crate) struct CounterAnswer {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     memory_bytes: Option<u64>,
-    /// Only if its filters have less than half of the memory that they need: the part of
-    /// `memory-mb` that it should get, in bytes. A node divides that setting evenly.
+    /// The share of `memory-mb` that the counter should get, in bytes. Present only if its filters
+    /// have less than half of the memory that they need. A node divides `memory-mb` evenly among
+    /// its counters.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     memory_wanted_bytes: Option<u64>,
-    /// Only if there are any: the readings since its start that repeated an id, a revision and a
-    /// meter with other values or dimensions. To correct a reading, send a greater `revision`.
+    /// The number of readings since the counter started that repeated an id, a revision and a meter
+    /// with different values or dimensions; absent if 0. To correct a reading, send a greater
+    /// `revision`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     conflicting_readings: Option<u64>,
@@ -259,17 +261,17 @@ pub(crate) struct CounterAnswer {
 /// A summary of the position of a counter. An epoch is one incarnation of a coordinator.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct PositionAnswer {
-    /// The number of epochs from which it has applied batches.
+    /// The number of epochs from which the counter has applied batches.
     epochs: u64,
-    /// The epoch of the batch that it applied last, since it started.
+    /// The epoch of the last batch that was applied since the counter started.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     epoch: Option<String>,
-    /// The greatest sequence that it has applied in that epoch.
+    /// The highest applied sequence in that epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     sequence: Option<u64>,
-    /// The number of ranges of sequences that it knows to be missing.
+    /// The number of sequence ranges that are known to be missing.
     holes: u64,
 }
 

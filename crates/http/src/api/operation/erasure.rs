@@ -1,6 +1,7 @@
 //! `DELETE /tenants/{tenant}`, `POST /tenants/{tenant}/reopen`.
 //!
-//! Invariant: a dry run changes nothing. A reopening that has begun does not depend on its client.
+//! Invariant: a dry run changes nothing. Once started, a reopening continues even if the client
+//! disconnects.
 
 use std::panic::resume_unwind;
 use std::sync::Arc;
@@ -60,14 +61,15 @@ pub(crate) struct ReopenConflict(Problem);
 pub(crate) struct EraseAnswer {
     /// The tenant.
     tenant: String,
-    /// Whether it is erased. Only a dry run can answer `false`.
+    /// Whether the tenant is erased. Only a dry run can return `false`.
     erased: bool,
-    /// Pass it as `after` to a read on any coordinator, and an exact answer includes the erasure.
-    /// Absent in a dry run.
+    /// Pass this token as `after` to a read on any coordinator, and an exact answer includes the
+    /// erasure. Absent in a dry run.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = String, required = false, nullable = false)]
     token: Option<Token>,
-    /// Only with the header `Headcount-After`: the tokens that replace those in it and `token`.
+    /// The tokens of the `Headcount-After` header, merged with `token`. Use them in place of both.
+    /// Absent without that header.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Vec<String>, required = false, nullable = false)]
     after: Option<Vec<Token>>,
@@ -83,15 +85,16 @@ pub(crate) struct EraseAnswer {
 pub(crate) struct ReopenAnswer {
     /// The tenant.
     tenant: String,
-    /// `false` if it was not erased: then nothing has changed.
+    /// `false` if the tenant was not erased, in which case nothing has changed.
     reopened: bool,
 }
 
 /// Erases a tenant with all its items, events and voids.
 ///
-/// From then on it reads 0 with `erased`, is in no list, and its items are invalid. Responds once
-/// that is durable. It is safe to repeat; do so after a 503. Compaction removes the tenant's data
-/// from the files, and `POST /purge` does so at once.
+/// Afterwards, reads of the tenant return 0 and `erased`, lists omit the tenant, and its items are
+/// rejected as invalid. Responds once the erasure is durable. The request is idempotent; repeat it
+/// after a 503. Compaction eventually removes the tenant's data from the files, and `POST /purge`
+/// does so immediately.
 #[utoipa::path(
     delete,
     path = "/tenants/{tenant}",
@@ -136,7 +139,7 @@ pub(crate) async fn erase_tenant(
 
 /// Erases the tenant whose name is `growing`.
 ///
-/// This is `DELETE /tenants/{tenant}` for the one name whose path is also that of a list.
+/// This is `DELETE /tenants/{tenant}` for the one name that collides with `GET /tenants/growing`.
 #[utoipa::path(
     delete,
     path = "/tenants/growing",
@@ -158,17 +161,17 @@ pub(crate) async fn erase_growing(
     erase_tenant(app, grant, earlier, PathParams("growing".to_owned()), query).await
 }
 
-/// Gives the name of an erased tenant back, without items and voids.
+/// Reopens an erased tenant, which then starts without items and voids.
 ///
-/// Only a service that runs alone can do that. It purges first, which may take minutes, and goes on
-/// if the client leaves.
+/// Only a standalone service can reopen a tenant; a cluster cannot. The service first runs a purge,
+/// which may take minutes and continues if the client disconnects.
 #[utoipa::path(
     post,
     path = "/tenants/{tenant}/reopen",
     tag = "taking back",
     params(TenantParam),
     responses(
-        (status = 200, description = "The tenant takes items.", body = ReopenAnswer),
+        (status = 200, description = "The tenant accepts items.", body = ReopenAnswer),
         ReopenConflict,
         ChangeProblems,
         KeyProblems,

@@ -1,6 +1,6 @@
-//! `GET /flagged`: the items that were refused, left out or warned of.
+//! `GET /flagged`: the items that were refused, left out, or accepted with a warning.
 //!
-//! Invariant: a key sees no tenant that it may not read, apart from those of its own posts.
+//! Invariant: an API key sees only tenants that it may read or has posted to.
 
 use std::sync::Arc;
 
@@ -18,15 +18,15 @@ use crate::response::Whole;
 /// What was wrong with recent posts.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct FlaggedAnswer {
-    /// Refused items first, then those left out, then those warned of; of each the latest first.
+    /// Sorted by outcome (refused, left out, warned), then with the most recent first.
     flagged: Vec<Row>,
 }
 
-/// Lists the items that were refused, left out or warned of, by reason and tenant.
+/// Lists the items that were refused, left out, or accepted with a warning, by reason and tenant.
 ///
-/// It has the posts to this coordinator since it started. An entry goes a day after its last post.
-/// Any API key sees its own posts. With the scope `read` it sees those for its tenants, and with
-/// `metrics` all, without tenants.
+/// Covers the posts to this coordinator since it started. An entry expires a day after its last
+/// post. Every API key sees its own posts. A key with the scope `read` also sees all posts for its
+/// tenants. A key with the scope `metrics` sees all entries, without tenant names.
 #[utoipa::path(
     get,
     path = "/flagged",

@@ -1,7 +1,7 @@
 //! Reports the state of counters as gauges of `/metrics`.
 //!
-//! Invariant: of a counter that cannot be reached, only `up` changes, and the lag if batches wait
-//! for it; the other gauges keep the last known values. A counter that was removed has none.
+//! Invariant: while a counter is unreachable, only `up` changes, and the lag if batches are
+//! waiting. The other gauges keep their last known values. A removed counter has no gauges.
 
 use headcount_coordinator::CounterInfo;
 use headcount_keys::Keys;
@@ -59,8 +59,8 @@ pub(crate) fn report(view: &CounterInfo) {
     set(telemetry::COUNTER_FORKS, status.forks as f64);
 }
 
-/// Sets the gauges of this process from those of `counters` whose store is in it: they have no URL.
-/// The number of tenants is the greatest one, because partitions have most tenants in common.
+/// Sets the process-wide gauges from the in-process counters, which have no URL. The tenant gauge
+/// is the maximum rather than the sum, because most tenants occur in every partition.
 pub(crate) fn report_process(counters: &[CounterInfo]) {
     let own = counters.iter().filter(|counter| counter.url.is_none());
     let own: Vec<&Status> = own
@@ -84,7 +84,8 @@ pub(crate) fn report_process(counters: &[CounterInfo]) {
     }
 }
 
-/// Renders the next expiry of an API key. The recorder would keep the value after a revocation.
+/// Renders the next expiry of an API key. Bypasses the metrics recorder, which would keep a stale
+/// value after a revocation.
 pub(crate) fn key_expiry(keys: &Keys) -> String {
     let Some(at_ms) = keys.next_expiry_ms(now_ms()) else {
         return String::new();
@@ -93,15 +94,15 @@ pub(crate) fn key_expiry(keys: &Keys) -> String {
     format!("{}{name} {}\n", telemetry::heading(name), seconds(at_ms))
 }
 
-/// Renders how long each counter has not been complete, and why. The recorder would keep the series
-/// of every reason for ever.
+/// Renders how long each counter has been incomplete, and why. Bypasses the metrics recorder, which
+/// would keep a series for every past reason.
 pub(crate) fn incomplete<'c>(views: impl IntoIterator<Item = &'c CounterInfo>) -> String {
     let name = telemetry::COUNTER_INCOMPLETE;
     let mut text = telemetry::heading(name);
     for view in views {
         let Ok(status) = &view.status else { continue };
         let reason = status.doubt.as_deref().unwrap_or_default();
-        // As the exposition format escapes the values of labels.
+        // Escape the label value as the Prometheus text format requires.
         let reason = reason.replace('\\', "\\\\").replace('"', "\\\"");
         let reason = reason.replace('\n', "\\n");
         let seconds = seconds(status.doubt_ms_ago.unwrap_or_default());

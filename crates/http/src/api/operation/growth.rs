@@ -28,9 +28,9 @@ pub(crate) struct GrowingAnswer {
     tenants: Vec<GrowingTenant>,
     /// The new items and readings of all tenants.
     new: u64,
-    /// Duration of the time in which they were counted, until now, in seconds; at most 300.
+    /// The length of the measurement window, which ends now, in seconds; at most 300.
     seconds: u64,
-    /// Whether the numbers of single tenants are estimated from a sample.
+    /// Whether the per-tenant numbers are estimated from a sample.
     approximate: bool,
 }
 
@@ -39,7 +39,7 @@ pub(crate) struct GrowingAnswer {
 pub(crate) struct GrowingTenant {
     /// The name of the tenant.
     tenant: String,
-    /// Its new items and readings.
+    /// The number of the tenant's new items and readings.
     new: u64,
 }
 

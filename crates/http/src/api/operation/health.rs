@@ -1,8 +1,8 @@
 //! `GET /healthz`, `GET /readyz`, `GET /metrics`.
 //!
 //! Invariant: `/readyz?for=writes` is 200 only while posts are accepted, `/readyz?for=reads` only
-//! while reads can be exact, and `/readyz` only while both hold. The first depends on no other
-//! counter, and none of them waits for a counter that does not answer.
+//! while reads can be exact, and `/readyz` only while both hold. Write readiness queries no remote
+//! counter, and no readiness check waits for an unresponsive counter.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use headcount_runtime::supervisor::UnaskedEnd;
 /// The paths that are served even when the limit of connections is reached.
 pub(crate) const PROBES: [&str; 3] = ["/healthz", "/readyz", "/metrics"];
 
-/// The most partitions that a reason names.
+/// Maximum number of partitions listed in an error message.
 const PARTITIONS_NAMED_MAX: usize = 16;
 
 const BROKER_FAILED: &str = "An operation on the broker failed";
@@ -136,7 +136,7 @@ pub(crate) async fn readyz(
     Ok(json(&Health { status: "ok" }))
 }
 
-/// Checks whether the node runs and is not about to end.
+/// Fails if the node is shutting down.
 pub(crate) fn runs(app: &App) -> Result<(), Problem> {
     if let Some(end) = app.coordinator.unasked_end() {
         return Err(ends(&end));
@@ -147,7 +147,7 @@ pub(crate) fn runs(app: &App) -> Result<(), Problem> {
     Ok(())
 }
 
-/// Checks whether posts are accepted. Of `counters`, only one in this process can prevent that.
+/// Checks whether posts are accepted. Among `counters`, only in-process counters matter.
 fn ready_for_writes(app: &App, counters: &[CounterInfo]) -> Result<(), Problem> {
     runs(app)?;
     if app.dates_items {
@@ -176,7 +176,7 @@ fn ready_for_writes(app: &App, counters: &[CounterInfo]) -> Result<(), Problem> 
     }
 }
 
-/// Checks whether reads can be exact, apart from the counters.
+/// Checks the coordinator's own preconditions for exact reads. Does not check the counters.
 fn can_be_exact(app: &App) -> Result<(), Problem> {
     runs(app)?;
     if !app.coordinator.is_started() {
@@ -201,7 +201,7 @@ fn is_not_restored(counter: &CounterInfo) -> bool {
     status.is_ok_and(|status| status.doubt.as_deref() == Some(NOT_RESTORED))
 }
 
-/// Such as ` for partitions 0, 3`; nothing if the cluster has one partition.
+/// Formats a suffix such as ` for partitions 0, 3`; empty if the cluster has one partition.
 fn for_partitions(partitions: impl Iterator<Item = Option<Partition>>) -> String {
     let all: BTreeSet<Partition> = partitions.flatten().collect();
     let named = all.iter().take(PARTITIONS_NAMED_MAX);
@@ -217,13 +217,13 @@ fn for_partitions(partitions: impl Iterator<Item = Option<Partition>>) -> String
     }
 }
 
-/// Whether a counter has everything, and will have what is posted next. Nothing is appended that a
-/// counter in this process cannot store, so that one keeps up in any case.
+/// Whether a counter is complete and will also apply future posts. An in-process counter cannot
+/// fall behind, because posts that it cannot store are never appended.
 fn keeps_up(counter: &CounterInfo) -> bool {
     is_complete(counter) && (counter.url.is_none() || problem_of(counter).is_none())
 }
 
-/// The problem that none of these counters keeps up.
+/// The error for when none of `counters` keeps up.
 fn nobody_keeps_up<'c>(counters: impl Iterator<Item = &'c CounterInfo> + Clone) -> Problem {
     let partitions = for_partitions(counters.clone().map(|counter| counter.partition));
     let remedy = match counters.clone().find(|counter| is_not_restored(counter)) {
@@ -245,7 +245,7 @@ fn problem_of(counter: &CounterInfo) -> Option<String> {
     ))
 }
 
-/// Returns the sentence `what`, followed by one about what the broker refuses.
+/// Returns the sentence `what`, followed by the broker's error if there is one.
 pub(crate) fn with_refusal(what: &str, refusal: Option<String>) -> String {
     match refusal {
         Some(refusal) => format!("{what}. {BROKER_FAILED}: {refusal}."),
@@ -253,7 +253,7 @@ pub(crate) fn with_refusal(what: &str, refusal: Option<String>) -> String {
     }
 }
 
-/// Why posts are refused, and why answers are not exact; none if they are accepted and exact.
+/// Returns why posts are rejected and why reads cannot be exact. `None` means ready.
 pub(crate) fn reasons(app: &App, counters: &[CounterInfo]) -> (Option<String>, Option<String>) {
     let detail = |problem: Problem| problem.told().1;
     let can_be_exact = can_be_exact(app).and_then(|()| {

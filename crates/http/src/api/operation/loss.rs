@@ -1,4 +1,4 @@
-//! `GET` and `POST /internal/v1/loss`: with these an operator lists losses and accepts them.
+//! `GET` and `POST /internal/v1/loss`, with which an operator lists and accepts losses.
 //!
 //! Invariant: only losses that the request names are accepted.
 
@@ -18,14 +18,14 @@ use crate::route_table::RouteTable;
 use headcount_coordinator::{AcceptLossError, Aftermath};
 use headcount_rpc::messages::{LOSS_PATH, LossReceipt, LossRequest};
 
-/// Timeout of making a plan.
+/// Timeout for computing the loss plan.
 const PLAN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Timeout for the counters to report their state after a loss acceptance, which is durable by
 /// then.
 const AFTERMATH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Adds the routes for operators; none without a guard.
+/// Adds the operator routes, unless `guard` is `None`.
 pub(crate) fn routes(table: RouteTable<Arc<App>>, guard: Option<&Guard>) -> RouteTable<Arc<App>> {
     let Some(guard) = guard else { return table };
     table
@@ -168,7 +168,7 @@ mod tests {
         };
         let app = || App::new(coordinator.clone(), limits, Box::new(String::new));
         let secret = ClusterSecret::new(SECRET).expect("allowed");
-        // The requests are those of a release before signatures.
+        // Accept unsigned requests, as older releases send them.
         secret.open();
         let secret = Some(secret);
         let service = routes(app().with_loss_acceptance(secret));

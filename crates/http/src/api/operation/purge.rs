@@ -1,7 +1,7 @@
 //! `POST /purge`, `GET /purge`.
 //!
-//! Invariant: a purge changes no count. It concerns all tenants, so a key for some may neither
-//! begin nor watch it.
+//! Invariant: a purge changes no count. A purge affects all tenants, so a key that is restricted to
+//! some tenants may neither start nor watch one.
 
 use std::sync::Arc;
 
@@ -18,13 +18,14 @@ use crate::response::{Whole, json};
 use headcount_coordinator::CounterPurge;
 use headcount_model::Partition;
 
-/// Which purge is meant.
+/// The options of a purge.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Query)]
 #[expect(dead_code, reason = "used only for the OpenAPI description")]
 struct PurgeParams {
-    /// If `true`, the purge also removes voided readings, and versions that count in no meter. Give
-    /// it to `GET /purge` too, which then reports a counter that has restarted meanwhile.
+    /// If `true`, the purge also removes voided readings, and versions that count in no meter. Pass
+    /// the parameter to `GET /purge` too, so that a counter that restarted during the purge is
+    /// reported.
     #[param(nullable = false)]
     readings: Option<bool>,
 }
@@ -42,18 +43,18 @@ pub(crate) struct PurgeAnswer {
     counters: Vec<PurgingCounter>,
 }
 
-/// How far a counter is with its last purge since it started.
+/// The progress of a counter's last purge since the counter started.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct PurgingCounter {
     /// The name of the counter.
     name: String,
-    /// Only with several partitions: the one that is meant.
+    /// The counter's partition; absent if the service has only one.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = u16, required = false, nullable = false)]
     partition: Option<Partition>,
     /// Whether files are still being rewritten or removed.
     running: bool,
-    /// About how many keys are still to be read, erased or not.
+    /// The approximate number of keys left to scan, erased or not.
     keys_left: u64,
     /// Why the purge did not begin or finish, or why its state is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -63,8 +64,9 @@ pub(crate) struct PurgingCounter {
 
 /// Begins to remove the data of all erased tenants from the counters' files.
 ///
-/// Responds once the counters have begun; `GET /purge` reports their progress. The purge is
-/// complete when none is running and none has had a `problem`, also in this response.
+/// Responds once the counters have started; `GET /purge` reports their progress. The purge is
+/// complete when no counter is `running` and no response, including this one, has reported a
+/// `problem`.
 #[utoipa::path(
     post,
     path = "/purge",
@@ -94,7 +96,7 @@ pub(crate) async fn post_purge(
     Ok(answer(counters))
 }
 
-/// Reports how far each counter is with its last purge.
+/// Reports the progress of each counter's last purge.
 #[utoipa::path(
     get,
     path = "/purge",

@@ -1,6 +1,7 @@
-//! The body of a post of events, as the OpenAPI description has it.
+//! The OpenAPI schemas for the body of `POST /events`.
 //!
-//! Invariant: it describes what `headcount_parse` accepts; in words where a schema can't.
+//! Invariant: the schemas match what `headcount_parse` accepts. Rules that JSON Schema cannot
+//! express are stated in the descriptions.
 
 #![expect(
     dead_code,
@@ -16,7 +17,7 @@ use utoipa::{PartialSchema, ToSchema};
 use super::item_schema::{id, single, tenant};
 use headcount_model::{ITEM_ID_CHARS_MAX, TENANT_CHARS_MAX};
 
-/// The forms of a time that is a string.
+/// The accepted formats of a timestamp string.
 const TIME_PATTERN: &str = "^([0-9]{4}-[0-9]{2}-[0-9]{2}[Tt ][0-9]{2}:[0-9]{2}\
                             (:[0-9]{2}([.,][0-9]+)?)? ?([Zz]|UTC|[+-][0-9]{2}(:?[0-9]{2})?)\
                             |[0-9]{9,}(\\.[0-9]+)?)$";
@@ -24,7 +25,7 @@ const TIME_PATTERN: &str = "^([0-9]{4}-[0-9]{2}-[0-9]{2}[Tt ][0-9]{2}:[0-9]{2}\
 /// The beginning of 1980, in Unix seconds.
 const EARLIEST: u64 = 315_532_800;
 
-/// The control characters, for a class of a pattern.
+/// The control characters, for use in a regex character class.
 const CONTROL: &str = "\\u0000-\\u001f\\u007f-\\u009f";
 
 /// An item with a time.
@@ -87,8 +88,8 @@ impl PartialSchema for CloudEvent {
         let subject = text(format!("^(?!\\.{{1,2}}$)[^{CONTROL}]+$"))
             .max_length(Some(TENANT_CHARS_MAX))
             .description(Some("The tenant."));
-        // Not among the properties, for each of which a generator needs a type of its language.
-        // utoipa has no method for this keyword.
+        // `value` goes into `patternProperties`, because a client generator needs a native type for
+        // each entry of `properties`. utoipa has no builder method for this keyword.
         let value = json!({
             "type": "null",
             "description": "Refused by `/events`, which sums nothing.",

@@ -1,6 +1,7 @@
-//! The body of a post, as the OpenAPI description has it.
+//! The OpenAPI schemas for the body of `POST /items`.
 //!
-//! Invariant: it describes what `headcount_parse` accepts; in words where a schema can't.
+//! Invariant: the schemas match what `headcount_parse` accepts. Rules that JSON Schema cannot
+//! express are stated in the descriptions.
 
 #![expect(
     dead_code,
@@ -44,8 +45,8 @@ impl PartialSchema for SingleItem {
     }
 }
 
-/// `T`, for a schema of another name. For a choice between `T` and an array of `T`, the TypeScript
-/// of openapi-generator imports `T` twice, and does not compile.
+/// An alias of the schema of `T`. Given a choice between `T` and an array of `T`, openapi-generator
+/// emits TypeScript that imports `T` twice and does not compile.
 pub(super) fn single<T: ToSchema>() -> RefOr<Schema> {
     let name = T::name();
     AllOfBuilder::new()

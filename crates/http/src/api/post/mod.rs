@@ -1,4 +1,5 @@
-//! What the posts of items, events, readings and voids share: from the body to the answer.
+//! The pipeline from request body to response that posts of items, events, readings and voids
+//! share.
 //!
 //! Invariant: a post is answered with 200 only if its accepted items are durable.
 
@@ -59,25 +60,29 @@ pub(crate) struct Accepted {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     new: Option<u64>,
-    /// Only for readings, and if there is `new`: those whose id had their revision already, with
-    /// another value or other dimensions. Only one of the two counts; a greater revision decides.
+    /// The number of readings whose id already had the same revision with different values or
+    /// dimensions. Only one of the two versions counts; send a greater revision to choose. Present
+    /// only for readings, and only if `new` is present.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     conflicting: Option<u32>,
-    /// Likewise: those whose id is voided, and so never counts.
+    /// The number of readings that never count, because their id is voided. Present whenever
+    /// `conflicting` is.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     voided: Option<u32>,
-    /// Likewise: those with a value that does not count, because its id had a greater revision.
+    /// The number of readings with a value that does not count, because the id already had a
+    /// greater revision. Present whenever `conflicting` is.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     outranked: Option<u32>,
-    /// Pass it as `after` to a read on any coordinator, and an exact answer includes these items.
-    /// Absent only if `partial` was set and no item was accepted.
+    /// Pass this token as `after` to a read on any coordinator, and an exact answer includes these
+    /// items. Absent only if `partial` was set and no item was accepted.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = String, required = false, nullable = false)]
     token: Option<Token>,
-    /// Only with the header `Headcount-After`: the tokens that replace those in it and `token`.
+    /// The tokens of the `Headcount-After` header, merged with `token`. Use them in place of both.
+    /// Absent without that header.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Vec<String>, required = false, nullable = false)]
     after: Option<Vec<Token>>,
@@ -85,8 +90,8 @@ pub(crate) struct Accepted {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     errors: Option<Vec<ItemError>>,
-    /// Why accepted items may not count as their sender expects, such as an ignored field that
-    /// looks like a time or an amount. Absent if there is no such doubt.
+    /// Warnings that accepted items may not count as the sender expects, for example because an
+    /// ignored field looks like a time or an amount. Absent if there are none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     warnings: Vec<String>,
@@ -108,12 +113,13 @@ impl Accepted {
         }
     }
 
-    /// Its JSON. Most small posts of a batch get the same, so each thread keeps its last one.
+    /// Serializes the response. Most small posts in a batch get identical responses, so each thread
+    /// caches the last one.
     fn into_json(self) -> Bytes {
         thread_local! {
             static LAST: RefCell<Option<(Accepted, Bytes)>> = const { RefCell::new(None) };
         }
-        // Lists would make what is kept large.
+        // Responses with lists can be large, so they are not cached.
         if self.after.is_some() || self.errors.is_some() || !self.warnings.is_empty() {
             return to_json(&self);
         }
@@ -138,7 +144,7 @@ pub(crate) enum Posted {
 }
 
 impl Posted {
-    /// The parameters that its query may have.
+    /// The query parameters that the route accepts.
     fn params(self) -> &'static [&'static str] {
         match self {
             Self::Items | Self::Voids | Self::ReadingVoids => POST_PARAMS,
@@ -147,7 +153,7 @@ impl Posted {
         }
     }
 
-    /// Whether the clock dates its items, or checks their times.
+    /// Whether the route uses the clock, to timestamp items or to validate their times.
     fn needs_clock(self, dates_items: bool) -> bool {
         match self {
             Self::Items => dates_items,
@@ -161,7 +167,7 @@ impl Posted {
     }
 }
 
-/// What a body has.
+/// The kind and format of a body's records.
 enum Content {
     Items(Format),
     Dated(Dated),
@@ -176,19 +182,19 @@ struct ParseOptions {
     items_max: usize,
 }
 
-/// What the query and the headers of a post say.
+/// The options from a post's query string and headers.
 struct Head {
-    /// The content and its compression; `None` if the headers have the event themselves.
+    /// The body's content and compression; `None` for an event in CloudEvents binary mode.
     declared: Option<(Content, Option<Packing>)>,
     partial: bool,
     earlier: HeldTokens,
 }
 
-/// A post that is parsed.
+/// A parsed post.
 struct Parsed {
     items: Items,
-    /// Held until the items wait under the coordinator's own limit and, if there are errors to
-    /// report, until the response is sent.
+    /// The body's memory. Held until the coordinator's admission limit takes over or, if there are
+    /// errors to report, until the response is sent.
     permit: BodyPermit,
     partial: bool,
     earlier: HeldTokens,
@@ -200,7 +206,7 @@ pub(crate) struct Post<'a> {
     grant: &'a Grant,
     posted: Posted,
     findings: Findings,
-    /// What it voids, for the audit log.
+    /// A summary of the post's voids, for the audit log.
     voids: Option<Voids>,
 }
 
@@ -230,7 +236,8 @@ impl<'a> Post<'a> {
         Ok(response)
     }
 
-    /// Answers a post of the fast path with JSON. Its body is small and not compressed.
+    /// Handles a post on the fast path, and returns the JSON response. `body` is small and
+    /// uncompressed.
     pub(crate) async fn answer_buffered(
         &mut self,
         query: &str,
@@ -244,7 +251,7 @@ impl<'a> Post<'a> {
         self.finish(parsed).await
     }
 
-    /// Commits a post that could be parsed, and records the errors and doubts of any post.
+    /// Commits the post if it was parsed, and records its errors and warnings for `GET /flagged`.
     async fn finish(&mut self, parsed: Result<Parsed, Problem>) -> Result<Bytes, Problem> {
         let answer = match parsed {
             Ok(parsed) => self.commit(parsed).await,
@@ -260,7 +267,7 @@ impl<'a> Post<'a> {
 
     fn head(&self, query: &str, headers: &HeaderMap) -> Result<Head, Problem> {
         let query = PostQuery::parse(query, self.posted.params())?;
-        // A key that is over its limit must not cost the parsing of a body.
+        // Reject a rate-limited key before spending time on parsing.
         self.grant.take_items(0)?;
         let head = Head {
             partial: query.partial,
@@ -273,8 +280,8 @@ impl<'a> Post<'a> {
         Ok(head)
     }
 
-    /// Receives and parses a body. It drops the headers and the body before the items wait: they
-    /// refer to the buffer of the connection, which cannot be reused until then.
+    /// Receives and parses a body. Drops the headers and the body before the items wait for their
+    /// commit, because both keep the connection's read buffer from being reused.
     async fn receive(
         &mut self,
         query: &str,
@@ -377,7 +384,7 @@ impl<'a> Post<'a> {
         }
         grant.check_all(items.tenants.iter().map(|items| items.tenant.tenant()))?;
         grant.take_items(items.count)?;
-        // The coordinator has its own limit for what waits.
+        // From here on, the coordinator's admission limit accounts for the items.
         let held = (!items.left_out.is_empty()).then_some(permit);
         let groups = match posted {
             Posted::Readings if !app.keeps_reading_ids => items.tenants.without_ids(),
@@ -386,7 +393,7 @@ impl<'a> Post<'a> {
             Posted::ReadingVoids => items.tenants.into_reading_voids(),
         };
         if posted.voids() {
-            // A void has neither a time nor an amount.
+            // Warnings about ignored times and amounts do not apply to voids.
             self.findings.doubtful = ByReason::default();
             self.voids = Some(Voids::of(&groups));
         }
@@ -397,7 +404,7 @@ impl<'a> Post<'a> {
             }
         })?;
         let token = (!partial || items.count > 0).then_some(receipt.token);
-        // It tells whether ids were counted before.
+        // `new` reveals whether ids were counted before, so it requires the scope `read`.
         let new = receipt.new.filter(|_| !posted.voids() && grant.may_read());
         let misses = (new.is_some() && posted == Posted::Readings).then_some(receipt.misses);
         let answer = Accepted {
@@ -418,7 +425,7 @@ impl<'a> Post<'a> {
     }
 }
 
-/// Makes the fields of a declared body those that the query names.
+/// Applies the field names from the query string to the declared content.
 fn named(
     declared: Option<(Content, Option<Packing>)>,
     layout: Box<Layout>,
@@ -438,7 +445,7 @@ fn named(
     Ok((Content::Named(layout, timing, format), packing))
 }
 
-/// What headers and query say of the body; `None` if the headers have the event themselves.
+/// Determines the body's content and compression; `None` for an event in CloudEvents binary mode.
 fn declared(
     posted: Posted,
     query: PostQuery,
@@ -498,13 +505,13 @@ impl ParseOptions {
             (faulty, Dated::Items(format) | Dated::Events(format)) => {
                 sniff::explain(faulty, format, body)
             }
-            // The hints lead to formats that CloudEvents do not have.
+            // The hints suggest formats that do not apply to CloudEvents.
             (faulty, Dated::CloudEvent | Dated::CloudEventBatch) => Ok(faulty?),
         }
     }
 }
 
-/// Reads a CloudEvent in binary mode. Its body is its data, which does not count.
+/// Parses a binary-mode CloudEvent from the headers. The body is the event's data, and is ignored.
 fn of_headers(headers: &HeaderMap, rules: Rules<'_>) -> Result<Items, Problem> {
     let mut headers = headers
         .iter()

@@ -1,7 +1,7 @@
-//! How the body of a post of readings is read: by its media type, and by what the query names.
+//! Parses the body of `POST /readings`, according to its media type and the query's field mapping.
 //!
-//! Invariant: a CloudEvent is the same reading in every mode, because one in binary mode is parsed
-//! in its JSON format.
+//! Invariant: a CloudEvent yields the same reading in every mode, because a binary-mode event is
+//! converted to the JSON format before parsing.
 
 use axum::http::HeaderMap;
 
@@ -13,12 +13,12 @@ use headcount_parse::{
 };
 use headcount_runtime::clock::now_ms;
 
-/// Why the URL of a CloudEvent must not say where its id, tenant or time is.
+/// The error for a CloudEvent whose URL overrides the id, the tenant or the time.
 pub(super) const OWN_ATTRIBUTES: &str = "A CloudEvent has its id, tenant and time in its \
     attributes, so the URL must name no fields, tenant or tz. To count by another field, send it \
     as application/json, with id_field.";
 
-/// See the module documentation.
+/// The format and field mapping of a body of readings.
 pub(super) struct ReadingBody {
     pub(super) dated: Dated,
     layout: Box<Layout>,
@@ -28,7 +28,7 @@ pub(super) struct ReadingBody {
 }
 
 impl ReadingBody {
-    /// Also returns the compression of the body.
+    /// Derives the body's format and compression from the query string and the headers.
     pub(super) fn declared(
         query: PostQuery,
         headers: &HeaderMap,
@@ -70,7 +70,7 @@ impl ReadingBody {
         ))
     }
 
-    /// Whether a path leads into the `data` of a CloudEvent.
+    /// Whether any mapped field is inside the `data` of a CloudEvent.
     fn reads_data(&self) -> bool {
         let named = self.mapping.values.iter().chain(&self.mapping.dimensions);
         let mut paths = named
@@ -90,7 +90,7 @@ impl ReadingBody {
             mapping: &self.mapping,
             now_ms: now_ms(),
         };
-        // Data that is not read may be of any type.
+        // Unless a mapped field refers to the data, the body need not be JSON.
         let data = if self.reads_data() { body } else { &[] };
         let event = self
             .attributes

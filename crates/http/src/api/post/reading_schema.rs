@@ -1,6 +1,7 @@
-//! The body of a post of readings, as the OpenAPI description has it.
+//! The OpenAPI schemas for the body of `POST /readings`.
 //!
-//! Invariant: it describes what `headcount_parse` accepts; in words where a schema can't.
+//! Invariant: the schemas match what `headcount_parse` accepts. Rules that JSON Schema cannot
+//! express are stated in the descriptions.
 
 #![expect(
     dead_code,
@@ -56,7 +57,8 @@ impl PartialSchema for Reading {
                  control characters and any of `,:/=`."
             )))
             };
-        // With `oneOf`, the Python of openapi-generator refuses null and rounds integers to floats.
+        // With `oneOf`, openapi-generator's Python client rejects null and rounds integers to
+        // floats.
         let amount = of(&[Type::Number, Type::String, Type::Null])
             .pattern(Some("^-?(0|[1-9][0-9]*)(\\.[0-9]+)?([eE][-+]?[0-9]+)?$"));
         let values = format!(
@@ -76,7 +78,7 @@ impl PartialSchema for Reading {
             ));
         ObjectBuilder::new()
             .description(Some(
-                "Amounts at a time. Without `time`, it is the coordinator's.",
+                "Amounts at a time. `time` defaults to the coordinator's clock.",
             ))
             .property("id", id())
             .property("tenant", tenant())

@@ -1,7 +1,7 @@
-//! Which items of a post are invalid, and what becomes of the others.
+//! Applies `partial` and the check for erased tenants while a post is parsed.
 //!
-//! Invariant: only a request that may name all tenants of its body learns which are erased. A body
-//! without an erased tenant is parsed once, and costs one search for each group at most.
+//! Invariant: a request learns which tenants are erased only if it may access every tenant in its
+//! body. A body without an erased tenant is parsed once, and costs at most one lookup per group.
 
 use std::sync::Arc;
 
@@ -14,14 +14,14 @@ use headcount_parse::{Findings, Invalid, Items, Rules};
 
 /// The rules of one post.
 pub(super) struct Validity {
-    /// Whether the valid items count without the others.
+    /// Whether valid items are accepted even if other items are invalid.
     partial: bool,
-    /// The erased tenants, if there ever was one, and who posts.
+    /// The erased tenants and the sender's grant; `None` if no tenant was ever erased.
     erased: Option<(Arc<ErasedTenants>, Grant)>,
 }
 
 impl Validity {
-    /// The rules at this moment, at which the whole body must have arrived.
+    /// Captures the current rules. Call this only after the whole body has arrived.
     #[inline]
     pub(super) fn now(app: &App, grant: &Grant, partial: bool) -> Self {
         let erased = app
@@ -31,7 +31,8 @@ impl Validity {
         Self { partial, erased }
     }
 
-    /// Runs `parse`; a second time if it finds an erased tenant, for the places of its items.
+    /// Runs `parse`. If the body contains an erased tenant, runs `parse` again to locate that
+    /// tenant's items.
     #[inline]
     pub(super) fn apply(
         &self,
@@ -58,7 +59,7 @@ impl Validity {
         }
         grant.check_all(groups().map(|group| group.tenant()))?;
         drop(parsed);
-        // The room of the first errors is used again.
+        // Reuse the memory that the first pass reserved for its errors.
         let mut has_room = |bytes: usize| {
             let reused = bytes.min(reserved_bytes);
             reserved_bytes -= reused;
