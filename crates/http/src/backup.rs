@@ -77,11 +77,11 @@ pub struct BackupStore {
 #[derive(Clone, Default)]
 pub struct BackupStores {
     stores: Arc<parking_lot::RwLock<Vec<BackupStore>>>,
-    plan: Arc<parking_lot::RwLock<Option<Describe>>>,
+    plan: Arc<parking_lot::RwLock<Option<BuildPlan>>>,
 }
 
 /// A callback that builds the node's current [`BackupPlan`].
-type Describe = Box<dyn Fn() -> BackupPlan + Send + Sync>;
+type BuildPlan = Box<dyn Fn() -> BackupPlan + Send + Sync>;
 
 impl From<Vec<BackupStore>> for BackupStores {
     fn from(stores: Vec<BackupStore>) -> Self {
@@ -179,16 +179,13 @@ pub(crate) fn routes<S: Clone + Send + Sync + 'static>(
     let Some(backups) = backups else { return table };
     let (own, guard) = (RouteTable::new(Default::default()), &backups.guard);
     let own = match &backups.source {
-        Source::Cluster(_) => own.signed(guard, Method::GET, BACKUP_PATH, refer).signed(
-            guard,
-            Method::POST,
-            BACKUP_PATH,
-            refer,
-        ),
+        Source::Cluster(_) => own
+            .signed(guard, Method::GET, BACKUP_PATH, refer_to_counters)
+            .signed(guard, Method::POST, BACKUP_PATH, refer_to_counters),
         Source::Stores { .. } => own
             .plain(Needed::Nothing, Method::GET, BACKUP_PATH, get_secret_file)
             .signed(guard, Method::POST, BACKUP_PATH, back_up)
-            .signed(guard, Method::POST, BACKUP_DONE_PATH, note_done),
+            .signed(guard, Method::POST, BACKUP_DONE_PATH, record_done),
     };
     let own = own.signed(guard, Method::GET, BACKUP_PLAN_PATH, plan);
     table.merge(own, backups)
@@ -258,7 +255,7 @@ async fn back_up(
         return Err(Problem::not_found());
     };
     let request: BackupRequest = receive(&backups.bodies, &headers, body).await?;
-    let source = meant(&stores.stores.read(), request.counter.as_ref())?;
+    let source = requested_store(&stores.stores.read(), request.counter.as_ref())?;
     let parts = caller.unless_gone(source.backup(request.has)).await??;
     let parts = parts
         .map(|part| part.inspect_err(|error| tracing::warn!(%error, "sending a backup failed")));
@@ -268,7 +265,7 @@ async fn back_up(
 
 /// Records a completed backup. Only the `backup` command knows whether all partitions were received
 /// and recounted.
-async fn note_done(
+async fn record_done(
     State(backups): State<Arc<Backups>>,
     headers: HeaderMap,
     body: Body,
@@ -280,15 +277,15 @@ async fn note_done(
 }
 
 /// The store that a request is for.
-fn meant(
+fn requested_store(
     stores: &[BackupStore],
     counter: Option<&CounterName>,
 ) -> Result<Arc<dyn BackupSource>, Problem> {
-    let is_meant = |store: &BackupStore| match counter {
+    let is_requested = |store: &BackupStore| match counter {
         Some(counter) => counter.as_str() == store.counter,
         None => !store.is_part,
     };
-    if let Some(store) = stores.iter().find(|store| is_meant(store)) {
+    if let Some(store) = stores.iter().find(|store| is_requested(store)) {
         return Ok(Arc::clone(&store.source));
     }
     let names: Vec<&str> = stores.iter().map(|store| store.counter.as_str()).collect();
@@ -299,7 +296,7 @@ fn meant(
 }
 
 /// Responds with an error that refers the operator to the complete counters.
-async fn refer(State(backups): State<Arc<Backups>>) -> Problem {
+async fn refer_to_counters(State(backups): State<Arc<Backups>>) -> Problem {
     let Source::Cluster(coordinator) = &backups.source else {
         return Problem::not_found();
     };

@@ -193,7 +193,7 @@ impl Problem {
     }
 
     /// Returns the type without the common prefix, and the detail.
-    pub(crate) fn told(&self) -> (String, String) {
+    pub(crate) fn kind_and_detail(&self) -> (String, String) {
         let kind = self.kind.strip_prefix(type_prefix!()).unwrap_or(self.kind);
         (kind.to_owned(), self.detail.clone())
     }

@@ -15,11 +15,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// Maximum size of a small body, in bytes.
 pub(crate) const SMALL_BYTES: usize = 64 * 1024;
 /// Divisor of the budget: the fraction that is reserved for small bodies.
-const SMALL_PART: usize = 16;
+const SMALL_DIVISOR: usize = 16;
 /// Divisor of the budget: the fraction that one client's large bodies may use.
-const CLIENT_PART: usize = 2;
+const CLIENT_DIVISOR: usize = 2;
 /// Divisor of the budget: the extra fraction that one client's small bodies may use while waiting.
-const WAITING_PART: usize = 8;
+const WAITING_DIVISOR: usize = 8;
 
 /// The identity to which per-client limits apply.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
@@ -67,10 +67,10 @@ impl MemoryBudget {
     pub(crate) fn new(bytes_max: usize, body_bytes_max: usize) -> Self {
         let bytes_max = bytes_max.min(Semaphore::MAX_PERMITS);
         let spare = bytes_max.saturating_sub(body_bytes_max);
-        let small = (bytes_max / SMALL_PART).min(spare);
+        let small = (bytes_max / SMALL_DIVISOR).min(spare);
         let shares = Shares {
-            client_bytes_max: (bytes_max / CLIENT_PART).max(body_bytes_max),
-            waiting_bytes_max: bytes_max / WAITING_PART,
+            client_bytes_max: (bytes_max / CLIENT_DIVISOR).max(body_bytes_max),
+            waiting_bytes_max: bytes_max / WAITING_DIVISOR,
             held: Mutex::default(),
         };
         Self {
@@ -98,8 +98,9 @@ impl MemoryBudget {
         if !is_small && !self.shares.add(&mut permit.share, client, whole) {
             return false;
         }
-        let is_kept = |permit: &OwnedSemaphorePermit| Arc::ptr_eq(permit.semaphore(), &self.small);
-        let moves = permit.held.as_ref().is_some_and(is_kept) && !is_small;
+        let is_in_reserve =
+            |permit: &OwnedSemaphorePermit| Arc::ptr_eq(permit.semaphore(), &self.small);
+        let moves = permit.held.as_ref().is_some_and(is_in_reserve) && !is_small;
         if moves {
             return permit.replace(&self.all, whole);
         }
@@ -219,8 +220,8 @@ impl BodyPermit {
         let (Some((budget, client)), Some(held)) = (&self.of, &self.held) else {
             return true;
         };
-        let is_kept = Arc::ptr_eq(held.semaphore(), &budget.small);
-        !(is_kept && budget.small.available_permits() < budget.small_bytes_min)
+        let is_in_reserve = Arc::ptr_eq(held.semaphore(), &budget.small);
+        !(is_in_reserve && budget.small.available_permits() < budget.small_bytes_min)
             && budget
                 .shares
                 .add(&mut self.share, *client, held.num_permits())

@@ -51,7 +51,7 @@ pub(crate) struct Answering<'c>(&'c Caller);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Closed {
     /// A half-close: the client sends no more bytes, but may read a response.
-    ItsSide,
+    Half,
     /// The client neither sends nor reads.
     Both,
 }
@@ -236,7 +236,7 @@ impl Caller {
     async fn closed(&self) -> Closed {
         if let Some(connection) = &self.0 {
             match closing(&connection.write).await {
-                Ok(ready) if !ready.is_error() && ready.is_read_closed() => return Closed::ItsSide,
+                Ok(ready) if !ready.is_error() && ready.is_read_closed() => return Closed::Half,
                 Ok(ready) if !ready.is_error() => {}
                 Ok(_) | Err(_) => return Closed::Both,
             }
@@ -255,9 +255,9 @@ impl Caller {
 
     /// After a half-close, waits up to [`HALF_CLOSED_MAX`] for a reset. Returns the resulting
     /// state.
-    async fn has_been_heard(&self) -> Closed {
+    async fn wait_after_half_close(&self) -> Closed {
         tokio::select! {
-            () = sleep(HALF_CLOSED_MAX) => Closed::ItsSide,
+            () = sleep(HALF_CLOSED_MAX) => Closed::Half,
             () = self.reset() => Closed::Both,
         }
     }
@@ -269,8 +269,8 @@ impl Caller {
     /// If the client is gone. No client sees the problem.
     pub(crate) async fn unless_gone<T>(&self, work: impl Future<Output = T>) -> Result<T, Problem> {
         let gone = async {
-            if self.closed().await == Closed::ItsSide {
-                self.has_been_heard().await;
+            if self.closed().await == Closed::Half {
+                self.wait_after_half_close().await;
             }
         };
         tokio::select! {
@@ -304,13 +304,13 @@ impl Caller {
                 answer = &mut reading => return Ok(answer?),
                 closed = self.closed() => closed,
             };
-            if closed == Closed::ItsSide {
+            if closed == Closed::Half {
                 closed = tokio::select! {
                     biased;
                     answer = &mut reading => return Ok(answer?),
                     // Boxed because it is rare: unboxed, it would enlarge the future of every
                     // request.
-                    closed = Box::pin(self.has_been_heard()) => closed,
+                    closed = Box::pin(self.wait_after_half_close()) => closed,
                 };
             }
             if closed == Closed::Both {
@@ -351,13 +351,13 @@ async fn closing(socket: &headcount_net::WriteHalf) -> std::io::Result<tokio::io
 /// The portable fallback. Polls, because `READABLE` also fires for pipelined requests.
 #[cfg(not(target_os = "linux"))]
 async fn closing(socket: &headcount_net::WriteHalf) -> std::io::Result<tokio::io::Ready> {
-    const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+    const POLL_INTERVAL: Duration = Duration::from_millis(100);
     loop {
         let ready = socket.ready(Interest::READABLE | Interest::ERROR).await?;
         if ready.is_read_closed() || ready.is_error() {
             return Ok(ready);
         }
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -476,7 +476,7 @@ mod tests {
             "bytes do not close it"
         );
         client.shutdown().await.expect("ended");
-        assert_eq!(soon(caller.closed()).await, Closed::ItsSide);
+        assert_eq!(soon(caller.closed()).await, Closed::Half);
         assert_eq!(caller.reset().now_or_never(), None);
         reset(client);
         soon(caller.reset()).await;

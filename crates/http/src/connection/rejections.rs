@@ -12,12 +12,12 @@ use tokio::time::Instant;
 use headcount_keys::Rate;
 
 /// The number of rejections per second that are sent without delay.
-const AT_ONCE_PER_S: u64 = 1_000;
+const UNDELAYED_PER_S: u64 = 1_000;
 /// The minimum delay of each further rejection.
 const DELAY: Duration = Duration::from_secs(1);
 /// The range of the jitter, in milliseconds. Without jitter, delayed clients would retry in
 /// lockstep.
-const DELAYS: u32 = 1_000;
+const JITTER_MS: u32 = 1_000;
 
 /// The rejections of one listener.
 #[derive(Debug)]
@@ -31,7 +31,7 @@ pub(crate) struct Rejections {
 impl Default for Rejections {
     fn default() -> Self {
         Self {
-            rate: Rate::new(AT_ONCE_PER_S),
+            rate: Rate::new(UNDELAYED_PER_S),
             begun: Instant::now(),
             late: AtomicU32::new(0),
         }
@@ -50,7 +50,7 @@ impl Rejections {
         if !status.is_client_error() || self.rate.take(1, now()).is_ok() {
             return None;
         }
-        let turn = self.late.fetch_add(1, Ordering::Relaxed) % DELAYS;
+        let turn = self.late.fetch_add(1, Ordering::Relaxed) % JITTER_MS;
         Some(DELAY + Duration::from_millis(turn.into()))
     }
 }
@@ -63,7 +63,7 @@ mod tests {
     fn only_rejections_wait_and_only_while_there_are_many() {
         let rejections = Rejections::default();
         let delay = |status, ms| rejections.delay_at(status, || Duration::from_millis(ms));
-        for _ in 0..=AT_ONCE_PER_S {
+        for _ in 0..=UNDELAYED_PER_S {
             assert_eq!(delay(StatusCode::BAD_REQUEST, 0), None);
         }
         assert_eq!(delay(StatusCode::BAD_REQUEST, 0), Some(DELAY));

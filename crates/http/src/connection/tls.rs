@@ -29,10 +29,10 @@ const NEEDED: usize = 2;
 
 /// The certificate of a listener. Clones are cheap, and all see a replacement.
 #[derive(Clone)]
-pub struct Certificate(Arc<RwLock<Present>>);
+pub struct Certificate(Arc<RwLock<Current>>);
 
 /// The certificate that new connections get.
-struct Present {
+struct Current {
     config: Arc<ServerConfig>,
     /// The earlier expiry of the server's certificate and its issuer's.
     expires_ms: Option<u64>,
@@ -177,11 +177,11 @@ fn issuer_path<'a>(
 /// Verifies against an empty trust store. This always fails, but the error reveals whether `time`
 /// is in the validity period, which rustls checks first.
 fn verify_at(certificate: &CertificateDer<'_>, time: UnixTime) -> Result<(), rustls::Error> {
-    let (parsed, nobody) = (
+    let (parsed, no_roots) = (
         ParsedCertificate::try_from(certificate)?,
         RootCertStore::empty(),
     );
-    verify_server_cert_signed_by_trust_anchor(&parsed, &nobody, &[], time, &[])
+    verify_server_cert_signed_by_trust_anchor(&parsed, &no_roots, &[], time, &[])
 }
 
 /// A certificate's expiry. rustls exposes it only in a verification error, and a second X.509
@@ -195,7 +195,7 @@ fn expires_ms(certificate: &CertificateDer<'_>) -> Option<u64> {
     }
 }
 
-fn parse(chain: &[u8], key: &[u8]) -> Result<Present, CertificateError> {
+fn parse(chain: &[u8], key: &[u8]) -> Result<Current, CertificateError> {
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain).collect();
     let chain = chain.ok().filter(|chain| !chain.is_empty());
     let chain = chain.ok_or(CertificateError::Pem("tls-cert-file", "certificate"))?;
@@ -230,7 +230,7 @@ fn parse(chain: &[u8], key: &[u8]) -> Result<Present, CertificateError> {
         .map_err(unusable)?;
     config.alpn_protocols = vec![PROTOCOL.to_vec()];
     let config = Arc::new(config);
-    Ok(Present {
+    Ok(Current {
         config,
         expires_ms,
         above_ms,

@@ -58,12 +58,12 @@ pub(crate) async fn record(app: Weak<App>) {
         let Some(app) = app.upgrade() else { return };
         let is_point = tick % POINT_INTERVALS == 0;
         if is_point || app.live.event.receiver_count() > 0 {
-            let (reading, answer) = look(&app, last.as_ref()).await;
-            if is_point && let Some(before) = last_point.replace(reading.clone()) {
-                let point = reading.since(&before, answer.now.time_ms);
+            let (sample, answer) = take_sample(&app, last.as_ref()).await;
+            if is_point && let Some(before) = last_point.replace(sample.clone()) {
+                let point = sample.since(&before, answer.now.time_ms);
                 app.live.history.lock().add(point);
             }
-            last = Some(reading);
+            last = Some(sample);
             let event = [b"data: ", &*to_json(&answer), b"\n\n"].concat();
             app.live.event.send_replace(event.into());
         }
@@ -73,24 +73,24 @@ pub(crate) async fn record(app: Weak<App>) {
 }
 
 /// Determines the state of the cluster, and what happened since `before`.
-async fn look(app: &App, before: Option<&NodeSample>) -> (NodeSample, LiveAnswer) {
+async fn take_sample(app: &App, before: Option<&NodeSample>) -> (NodeSample, LiveAnswer) {
     let counters = app.coordinator.counters().await;
     let (refuses_posts, is_inexact) = health::reasons(app, &counters);
     let rendered = (app.render_metrics)();
     let answers = counters
         .iter()
         .map(|counter| (counter.partition, counter.status.as_ref().ok()));
-    let reading = NodeSample::new(Instant::now(), answers, &rendered);
+    let sample = NodeSample::new(Instant::now(), answers, &rendered);
     let answer = LiveAnswer {
         version: env!("CARGO_PKG_VERSION"),
         refuses_posts,
         is_inexact,
-        items: reading.items,
-        readings: reading.readings,
-        now: reading.since(before.unwrap_or(&reading), now_ms()),
+        items: sample.items,
+        readings: sample.readings,
+        now: sample.since(before.unwrap_or(&sample), now_ms()),
         counters: counters.into_iter().map(CounterAnswer::from).collect(),
     };
-    (reading, answer)
+    (sample, answer)
 }
 
 /// Sends the state each second.
@@ -111,7 +111,7 @@ pub(crate) async fn get_live(
             // Wake up even without events, because a graceful shutdown waits for this stream to
             // end.
             let changed = timeout(EVENT_INTERVAL, events.changed()).await;
-            if health::runs(&app).is_err() || !grant.is_valid(&app.keys) {
+            if health::check_running(&app).is_err() || !grant.is_valid(&app.keys) {
                 return None;
             }
             if changed.is_err() {

@@ -13,13 +13,13 @@ use headcount_keys::{AccessKey, Scope};
 use headcount_parse::Reason;
 
 /// How long an entry is kept after its last post.
-const KEPT: Duration = Duration::from_secs(24 * 60 * 60);
+const RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Once the ledger has this many entries, new entries omit the tenant.
 const ENTRIES_MAX: usize = 1_000;
 
 /// The interval at which the same outcome and reason are logged.
-const LINE_EVERY: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// What became of flagged items.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
@@ -152,9 +152,9 @@ impl Ledger {
         tally: &FlaggedCount,
         now: Instant,
     ) -> Option<FlaggedCount> {
-        let is_due = |last: Option<Instant>| last.is_none_or(|last| now - last >= LINE_EVERY);
+        let is_due = |last: Option<Instant>| last.is_none_or(|last| now - last >= LOG_INTERVAL);
         if is_due(self.swept) {
-            self.entries.retain(|_, (_, last)| now - *last < KEPT);
+            self.entries.retain(|_, (_, last)| now - *last < RETENTION);
             self.swept = Some(now);
         }
         if self.entries.len() >= ENTRIES_MAX && !self.entries.contains_key(&subject) {
@@ -181,7 +181,7 @@ impl Ledger {
     pub(super) fn rows(&self, viewer: Viewer<'_>, now: Instant) -> Vec<Row> {
         let mut merged = BTreeMap::new();
         for (subject, (tally, last)) in &self.entries {
-            if let (Some(tenant), true) = (viewer.sees(subject), now - *last < KEPT) {
+            if let (Some(tenant), true) = (viewer.sees(subject), now - *last < RETENTION) {
                 let of = (subject.outcome, subject.reason, tenant);
                 let (sum, latest) = merged.entry(of).or_insert((FlaggedCount::default(), *last));
                 sum.add(tally);
@@ -243,9 +243,9 @@ mod tests {
             rows.iter().map(|row| row.items).sum::<u64>(),
             2 * ENTRIES_MAX as u64
         );
-        assert_eq!(ledger.rows(Viewer(None), start + KEPT), []);
-        add(&mut ledger, "new", 1, start + KEPT);
-        let rows = ledger.rows(Viewer(None), start + KEPT);
+        assert_eq!(ledger.rows(Viewer(None), start + RETENTION), []);
+        add(&mut ledger, "new", 1, start + RETENTION);
+        let rows = ledger.rows(Viewer(None), start + RETENTION);
         assert_eq!(
             Vec::from_iter(rows.iter().map(|row| row.tenant.as_deref())),
             [Some("new")]

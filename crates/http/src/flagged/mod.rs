@@ -85,7 +85,7 @@ impl Flagged {
     pub(crate) fn refused(&self, grant: &Grant, problem: &Problem, findings: &Findings) {
         let note = |reason, tally| self.note(grant, Outcome::Refused, reason, None, tally);
         let valid = FlaggedCount::of_items(findings.valid as u64, None);
-        match (problem.status(), problem.told().0.as_str()) {
+        match (problem.status(), problem.kind_and_detail().0.as_str()) {
             (403, _) => note(FORBIDDEN, valid),
             (422, _) if !findings.invalid.is_empty() => {
                 self.note_all(grant, Outcome::Refused, &findings.invalid);

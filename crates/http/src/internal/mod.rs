@@ -92,14 +92,14 @@ impl CounterApp {
     }
 
     /// The counter that a request is meant for.
-    fn meant(&self, headers: &HeaderMap) -> Result<Arc<dyn Peer>, Problem> {
-        let meant = match headers.get(COUNTER_HEADER) {
+    fn target_counter(&self, headers: &HeaderMap) -> Result<Arc<dyn Peer>, Problem> {
+        let target_counter = match headers.get(COUNTER_HEADER) {
             Some(name) => self.counters.named(name.as_bytes()),
             None => <[_; 1]>::try_from(self.counters.present())
                 .ok()
                 .map(|[only]| only),
         };
-        meant.ok_or_else(|| self.misdirected())
+        target_counter.ok_or_else(|| self.misdirected())
     }
 
     #[cold]
@@ -194,7 +194,7 @@ where
     Asked<Q>: Message,
     Answer<Q::Value>: Message,
 {
-    let counter = app.meant(&headers)?;
+    let counter = app.target_counter(&headers)?;
     let mut asked: Asked<Q> = receive(&app.bodies, &headers, body).await?;
     limit_wait(&mut asked.requirement);
     let answer = asked.query.ask(&*counter, &asked.requirement);
@@ -206,7 +206,7 @@ async fn post_erasure(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
-    let counter = app.meant(&headers)?;
+    let counter = app.target_counter(&headers)?;
     let request = receive(&app.bodies, &headers, body).await?;
     Ok(message(&counter.erasure(request).await?))
 }
@@ -218,7 +218,7 @@ async fn get_status(
     Ok(message(&Status {
         certificate_expires_ms: app.certificate.as_ref().and_then(Certificate::expires_ms),
         last_backup_ms: app.backups.as_deref().and_then(Backups::last_ms),
-        ..app.meant(&headers)?.status().await?
+        ..app.target_counter(&headers)?.status().await?
     }))
 }
 
@@ -226,7 +226,7 @@ async fn get_growth(
     State(app): State<Arc<CounterApp>>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    Ok(message(&app.meant(&headers)?.growth().await?))
+    Ok(message(&app.target_counter(&headers)?.growth().await?))
 }
 
 /// Streams the counter's last commit with all its keys, at the pace of the connection. An error
@@ -235,7 +235,7 @@ async fn get_snapshot(
     State(app): State<Arc<CounterApp>>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let counter = app.meant(&headers)?;
+    let counter = app.target_counter(&headers)?;
     let permit = Arc::clone(&app.snapshots)
         .try_acquire_owned()
         .map_err(|_| {
@@ -278,7 +278,7 @@ fn running<'s>(
     status: &'s Result<Status, QueryError>,
 ) -> Result<&'s Status, Problem> {
     if let Some(end) = app.supervisor.unasked() {
-        return Err(health::ends(&end));
+        return Err(health::task_ended(&end));
     }
     if app.supervisor.is_leaving() {
         return Err(health::going_down());
@@ -322,8 +322,8 @@ fn is_complete(app: &CounterApp, status: &Status) -> Result<(), Problem> {
     let doubt = doubt.map(|why| format!(": {why}")).unwrap_or_default();
     let unsure =
         format!("The counter {name} may lack items, and is catching up from its peers{doubt}");
-    let told = health::with_refusal(&unsure, (app.refusal)());
-    Err(Problem::not_ready(told))
+    let detail = health::with_refusal(&unsure, (app.refusal)());
+    Err(Problem::not_ready(detail))
 }
 
 async fn get_metrics(State(app): State<Arc<CounterApp>>) -> Response {
@@ -383,7 +383,7 @@ pub(super) async fn post_counts(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
-    let counter = app.meant(&headers)?;
+    let counter = app.target_counter(&headers)?;
     let CountsGroup(mut group) = receive(&app.bodies, &headers, body).await?;
     let answers = group.iter_mut().map(|Asked { query, requirement }| {
         limit_wait(requirement);

@@ -34,7 +34,7 @@ pub(crate) enum Needed {
 
 impl Needed {
     /// Whether the route requires the scope `delete`, even if the service has no keys.
-    pub(crate) fn takes_back(self) -> bool {
+    pub(crate) fn is_delete(self) -> bool {
         self == Self::One(Scope::Delete)
     }
 }

@@ -56,8 +56,8 @@ impl AccessLimits {
         is_local: bool,
         scheme: Scheme,
     ) -> Result<Foreign, Problem> {
-        let host = the_host(heads, version)?;
-        if is_local && host.is_some_and(|host| !self.leads_here(host)) {
+        let host = single_host(heads, version)?;
+        if is_local && host.is_some_and(|host| !self.is_allowed_host(host)) {
             return Err(Problem::foreign_host(
                 "The service listens only on a loopback address. It accepts requests to localhost, \
                  to an IP address, or to a name without a dot. If it is meant to be reached by \
@@ -89,12 +89,12 @@ impl AccessLimits {
     /// service (DNS rebinding).
     pub(crate) fn may_be_rebound(&self, heads: &Headers<'_>) -> bool {
         let host = heads.host.and_then(|host| host.to_str().ok());
-        heads.origin.is_some() && host.is_some_and(|host| !self.leads_here(host))
+        heads.origin.is_some() && host.is_some_and(|host| !self.is_allowed_host(host))
     }
 
     /// Whether a service that listens only on loopback accepts this host name. A name without a dot
     /// cannot be one that an attacker has registered.
-    fn leads_here(&self, host: &str) -> bool {
+    fn is_allowed_host(&self, host: &str) -> bool {
         let (name, _) = split_port(host);
         let name = name.strip_suffix('.').unwrap_or(name);
         let is_address = |text: &str| text.parse::<IpAddr>().is_ok();
@@ -117,7 +117,7 @@ impl AccessLimits {
 }
 
 /// Returns the only header `Host` of a request (RFC 9112 §3.2).
-fn the_host<'h>(heads: &Headers<'h>, version: Version) -> Result<Option<&'h str>, Problem> {
+fn single_host<'h>(heads: &Headers<'h>, version: Version) -> Result<Option<&'h str>, Problem> {
     let fault = match heads.host.map(HeaderValue::to_str) {
         Some(_) if heads.has_more_hosts => "It occurs more than once.",
         None if version == Version::HTTP_11 => "It is missing.",

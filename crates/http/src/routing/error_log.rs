@@ -25,7 +25,7 @@ use crate::response::ResponseBody;
 const REQUEST_ID_BYTES_MAX: usize = 128;
 
 /// The interval at which the same route and problem are logged.
-const LINE_EVERY: Duration = Duration::from_secs(1);
+const LOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns the id that a request has, if it is short enough and printable.
 pub(crate) fn given_id(heads: &Headers<'_>) -> Option<HeaderValue> {
@@ -37,19 +37,19 @@ pub(crate) fn given_id(heads: &Headers<'_>) -> Option<HeaderValue> {
 /// Generates ids for requests without one, and logs 5xx responses.
 pub(crate) struct ErrorLog {
     /// A random prefix that distinguishes this process's request ids.
-    life: u32,
-    made: AtomicU64,
+    id_prefix: u32,
+    next_id: AtomicU64,
     seen: Mutex<RecentFailures>,
 }
 
 impl Default for ErrorLog {
     fn default() -> Self {
-        let mut life = [0; 4];
+        let mut id_prefix = [0; 4];
         // Without randomness, ids are unique only within this process.
-        let _ = getrandom::fill(&mut life);
+        let _ = getrandom::fill(&mut id_prefix);
         Self {
-            life: u32::from_le_bytes(life),
-            made: AtomicU64::new(0),
+            id_prefix: u32::from_le_bytes(id_prefix),
+            next_id: AtomicU64::new(0),
             seen: Mutex::default(),
         }
     }
@@ -72,14 +72,14 @@ impl ErrorLog {
     pub(crate) fn finish(self: &Arc<Self>, answer: &mut Response<ResponseBody>, info: RequestInfo) {
         let status = answer.status();
         if status.is_server_error() {
-            self.tell(answer, info);
+            self.log_server_error(answer, info);
         } else if status.is_client_error() {
-            self.tell_refused(answer, info);
+            self.log_refusal(answer, info);
         }
     }
 
     #[cold]
-    fn tell(self: &Arc<Self>, answer: &mut Response<ResponseBody>, info: RequestInfo) {
+    fn log_server_error(self: &Arc<Self>, answer: &mut Response<ResponseBody>, info: RequestInfo) {
         let id = info.id.unwrap_or_else(|| self.make_id());
         let extensions = answer.extensions_mut();
         let matched = extensions.remove::<MatchedPath>();
@@ -90,7 +90,7 @@ impl ErrorLog {
         let (mut kind, mut detail) = (String::new(), String::new());
         if let Some(mut problem) = problem {
             problem.set_request_id(&request_id);
-            (kind, detail) = problem.told();
+            (kind, detail) = problem.kind_and_detail();
             // The body is replaced, so the old length is stale.
             answer.headers_mut().remove(header::CONTENT_LENGTH);
             *answer.body_mut() = Either::Left(Full::new(to_json(&problem)));
@@ -109,11 +109,11 @@ impl ErrorLog {
 
     /// Logs a request that failed an access check.
     #[cold]
-    fn tell_refused(self: &Arc<Self>, answer: &mut Response<ResponseBody>, info: RequestInfo) {
+    fn log_refusal(self: &Arc<Self>, answer: &mut Response<ResponseBody>, info: RequestInfo) {
         let Some(problem) = answer.extensions_mut().remove::<Problem>() else {
             return;
         };
-        let (kind, detail) = problem.told();
+        let (kind, detail) = problem.kind_and_detail();
         let id = info.id.as_ref().and_then(|id| id.to_str().ok());
         let refused = FailedRequest {
             request_id: id.unwrap_or_default().to_owned(),
@@ -147,8 +147,8 @@ impl ErrorLog {
 
     /// Generates an id.
     pub(crate) fn make_id(&self) -> HeaderValue {
-        let number = self.made.fetch_add(1, Ordering::Relaxed);
-        let text = format!("{:08x}-{number:x}", self.life);
+        let number = self.next_id.fetch_add(1, Ordering::Relaxed);
+        let text = format!("{:08x}-{number:x}", self.id_prefix);
         HeaderValue::from_str(&text).unwrap_or_else(|_| HeaderValue::from_static("none"))
     }
 }
@@ -221,7 +221,7 @@ enum Handling {
 impl RecentFailures {
     fn note(&mut self, what: &RouteProblem, failure: FailedRequest, now: Instant) -> Handling {
         let open = self.0.get_mut(what).filter(|window| {
-            window.times > 0 || now.saturating_duration_since(window.opened) < LINE_EVERY
+            window.times > 0 || now.saturating_duration_since(window.opened) < LOG_INTERVAL
         });
         let Some(window) = open else {
             let window = LogWindow {
@@ -235,7 +235,7 @@ impl RecentFailures {
         window.times += 1;
         window.last = Some(failure);
         match window.times {
-            1 => Handling::CountUntil(window.opened + LINE_EVERY),
+            1 => Handling::CountUntil(window.opened + LOG_INTERVAL),
             _ => Handling::Count,
         }
     }

@@ -15,13 +15,13 @@ use crate::response::Whole;
 /// All methods of the service.
 const METHODS: &str = "GET, HEAD, POST, DELETE, OPTIONS";
 /// The methods that a page of another origin may use.
-const SHARED: &str = "GET, HEAD, POST, OPTIONS";
+const CORS_METHODS: &str = "GET, HEAD, POST, OPTIONS";
 /// The headers that a page may send; the last are the attributes of a CloudEvent.
 const HEADERS: &str = "authorization, content-encoding, content-type, headcount-after, \
                        x-request-id, ce-dataschema, ce-id, ce-source, ce-specversion, ce-subject, \
                        ce-time, ce-type";
 /// The response headers that a page may read, in addition to the default ones.
-const SHOWN: &str = "retry-after, x-request-id";
+const EXPOSED_HEADERS: &str = "retry-after, x-request-id";
 /// How long a browser may cache a preflight response, in seconds.
 const AGE_MAX_S: &str = "600";
 
@@ -34,10 +34,14 @@ pub(crate) fn preflight(parts: &Parts, foreign: &Foreign) -> Option<Whole> {
     let asked = parts
         .headers
         .contains_key(header::ACCESS_CONTROL_REQUEST_METHOD);
-    let mut response = nothing();
+    let mut response = no_content();
     match foreign {
         Some(_) if asked => {
-            put(&mut response, header::ACCESS_CONTROL_ALLOW_METHODS, SHARED);
+            put(
+                &mut response,
+                header::ACCESS_CONTROL_ALLOW_METHODS,
+                CORS_METHODS,
+            );
             put(&mut response, header::ACCESS_CONTROL_ALLOW_HEADERS, HEADERS);
             put(&mut response, header::ACCESS_CONTROL_MAX_AGE, AGE_MAX_S);
         }
@@ -74,10 +78,14 @@ pub(crate) fn share<A>(response: &mut Response<A>, foreign: Foreign) {
     let headers = response.headers_mut();
     headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
     headers.append(header::VARY, HeaderValue::from_static("origin"));
-    put(response, header::ACCESS_CONTROL_EXPOSE_HEADERS, SHOWN);
+    put(
+        response,
+        header::ACCESS_CONTROL_EXPOSE_HEADERS,
+        EXPOSED_HEADERS,
+    );
 }
 
-fn nothing() -> Whole {
+fn no_content() -> Whole {
     let mut response = Response::new(Full::new(Bytes::new()));
     *response.status_mut() = StatusCode::NO_CONTENT;
     response

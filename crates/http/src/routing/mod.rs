@@ -38,7 +38,7 @@ pub(crate) fn table(app: &App) -> RouteTable<Arc<App>> {
 
 /// Adds the layers that all nodes share: 404 and 405 fallbacks, path validation and request
 /// metrics.
-fn framed<S: Clone + Send + Sync + 'static>(
+fn with_common_layers<S: Clone + Send + Sync + 'static>(
     router: Router<S>,
     measures: &Arc<RequestMetrics>,
 ) -> Router<S> {

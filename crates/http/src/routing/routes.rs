@@ -20,7 +20,7 @@ use tracing::{Level, Span};
 
 use super::error_log::{ErrorLog, RequestInfo, given_id};
 use super::request_metrics::RequestMetrics;
-use super::{framed, methods};
+use super::{methods, with_common_layers};
 use crate::api::operation::health::PROBES;
 use crate::app::App;
 use crate::connection::audit::without_voided_id;
@@ -78,7 +78,8 @@ impl Routes {
         state: S,
     ) -> Self {
         let ((router, index), measures) = (table.split(), Arc::default());
-        let router = TowerToHyperService::new(framed(router, &measures).with_state(state));
+        let router =
+            TowerToHyperService::new(with_common_layers(router, &measures).with_state(state));
         Self {
             inner: Arc::new(Inner {
                 app,
@@ -133,7 +134,7 @@ impl Routes {
                 let span = self.request_span(&mut info, &parts);
                 let body = Body::new(body);
                 traced(span, || {
-                    self.let_in(parts, body, foreign, &caller, &mut info)
+                    self.authorize_and_route(parts, body, foreign, &caller, &mut info)
                 })
                 .await
             }
@@ -201,7 +202,7 @@ impl Routes {
     }
 
     /// Answers a request that passed the access check.
-    async fn let_in(
+    async fn authorize_and_route(
         &self,
         mut parts: Parts,
         body: Body,
@@ -265,7 +266,7 @@ impl Routes {
         if let Some(answer) = methods::preflight(&parts, &foreign) {
             return answer.map(Either::Left);
         }
-        if needed.takes_back()
+        if needed.is_delete()
             && let Err(problem) = self.check_page(&parts, &foreign, caller)
         {
             let mut response = self.refuse(problem, &parts.method);
@@ -315,7 +316,7 @@ pub(super) fn audited(
     method: &Method,
     path: impl FnOnce() -> String,
 ) -> Option<Box<Audited>> {
-    if caller.audit_log().is_none() || !(grant.is_admin() || needed.takes_back()) {
+    if caller.audit_log().is_none() || !(grant.is_admin() || needed.is_delete()) {
         return None;
     }
     let who = match grant.key() {

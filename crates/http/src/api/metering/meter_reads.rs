@@ -1,6 +1,6 @@
 //! Runs queries over readings, within the limits on concurrency and memory.
 //!
-//! Invariant: a read that may allocate more than [`UNWEIGHED_BYTES_MAX`] holds a permit for that
+//! Invariant: a read that may allocate more than [`UNRESERVED_BYTES_MAX`] holds a permit for that
 //! memory until its answer is serialized.
 //!
 //! Each partition builds a full page, so the page limits shrink as the number of partitions grows.
@@ -27,7 +27,7 @@ use headcount_model::{
 use headcount_rpc::MeterQuery;
 
 /// A read that allocates at most this much needs no memory permit.
-const UNWEIGHED_BYTES_MAX: usize = 2 << 20;
+const UNRESERVED_BYTES_MAX: usize = 2 << 20;
 /// The memory overhead of a tenant, a group or an entry, excluding its cells and strings.
 const ROW_BYTES: usize = 160;
 /// Besides the pages of the partitions, a read holds a copy of one, and the answer as JSON.
@@ -36,7 +36,7 @@ const FURTHER_COPIES: usize = 3;
 const MEMBER_BYTES: usize = 54;
 
 /// An answer, with the permit for its memory.
-pub(super) struct Held {
+pub(super) struct ReservedRead {
     pub(super) read: Read<Metered>,
     _memory: Option<[OwnedSemaphorePermit; 2]>,
 }
@@ -66,7 +66,7 @@ fn shrunk(asked: &PageOf, partitions: usize, mut bytes_max: usize) -> PageOf {
     if let Some(DistinctOf { members_max, .. }) = &mut distinct {
         // The values get three quarters of the memory.
         *members_max = bytes_max / 4 * 3 / (MEMBER_BYTES * partitions);
-        if bytes_max <= UNWEIGHED_BYTES_MAX {
+        if bytes_max <= UNRESERVED_BYTES_MAX {
             *members_max = DISTINCT_PAIRS_SMALL.min(*members_max);
         }
         bytes_max -= *members_max * MEMBER_BYTES * partitions;
@@ -82,7 +82,7 @@ fn shrunk(asked: &PageOf, partitions: usize, mut bytes_max: usize) -> PageOf {
 
 /// Returns whether `attempt` used up the read's timeout, which an inexact result implies. If so,
 /// zeroes the timeout for further attempts.
-fn stop_waiting_if_late(attempt: &Held, options: &mut ReadOptions) -> bool {
+fn stop_waiting_if_late(attempt: &ReservedRead, options: &mut ReadOptions) -> bool {
     let is_late = !attempt.read.exact && options.consistency != Consistency::Eventual;
     if is_late {
         options.timeout = Duration::ZERO;
@@ -129,7 +129,7 @@ impl MeterReads<'_> {
         self,
         asked: &PageOf,
         mut options: ReadOptions,
-    ) -> Result<Held, Problem> {
+    ) -> Result<ReservedRead, Problem> {
         let mut held = self.shrunk_page(asked, &mut options).await?;
         if let Some(tenant) = held.read.value.page.too_large.take() {
             stop_waiting_if_late(&held, &mut options);
@@ -153,14 +153,16 @@ impl MeterReads<'_> {
         asked: &PageOf,
         tenant: TenantName,
         options: ReadOptions,
-    ) -> Result<Held, Problem> {
+    ) -> Result<ReservedRead, Problem> {
         let alone = PageOf {
             tenants: vec![TenantSpan::One(tenant.clone())],
             limits: shrunk(asked, 1, SHARE_BYTES_MAX).limits,
             ..asked.clone()
         };
         let next = (alone.tenants != asked.tenants).then(|| PageEnd::after(tenant));
-        let mut held = self.weighed(alone.into(), SHARE_BYTES_MAX, options).await?;
+        let mut held = self
+            .read_reserving(alone.into(), SHARE_BYTES_MAX, options)
+            .await?;
         let page = &mut held.read.value.page;
         if let Some(tenant) = &page.too_large {
             return Err(too_many_values(tenant, next));
@@ -170,31 +172,42 @@ impl MeterReads<'_> {
     }
 
     /// Reads a page that all partitions can build at once.
-    async fn shrunk_page(self, asked: &PageOf, options: &mut ReadOptions) -> Result<Held, Problem> {
+    async fn shrunk_page(
+        self,
+        asked: &PageOf,
+        options: &mut ReadOptions,
+    ) -> Result<ReservedRead, Problem> {
         let partitions = self.partitions();
-        let [small, large] = [UNWEIGHED_BYTES_MAX, SHARE_BYTES_MAX]
+        let [small, large] = [UNRESERVED_BYTES_MAX, SHARE_BYTES_MAX]
             .map(|bytes_max| shrunk(asked, partitions, bytes_max));
         let bytes = page_bytes(&large, partitions);
-        let is_unweighed = page_bytes(&small, partitions) <= UNWEIGHED_BYTES_MAX;
+        let needs_no_permit = page_bytes(&small, partitions) <= UNRESERVED_BYTES_MAX;
         let is_first_of_one = asked.limits().0 == 1 && asked.after.is_none();
-        if bytes > UNWEIGHED_BYTES_MAX && is_unweighed && is_first_of_one {
-            let held = self.weighed(small.into(), 0, options.clone()).await?;
+        if bytes > UNRESERVED_BYTES_MAX && needs_no_permit && is_first_of_one {
+            let held = self
+                .read_reserving(small.into(), 0, options.clone())
+                .await?;
             let is_late = stop_waiting_if_late(&held, options);
             let page = &held.read.value.page;
             if page.too_large.is_none() && (page.end.is_none() || is_late) {
                 return Ok(held);
             }
         }
-        self.weighed(large.into(), bytes, options.clone()).await
+        self.read_reserving(large.into(), bytes, options.clone())
+            .await
     }
 
     /// Reads a page of a list.
-    pub(super) async fn list(self, asked: &ListOf, options: ReadOptions) -> Result<Held, Problem> {
+    pub(super) async fn list(
+        self,
+        asked: &ListOf,
+        options: ReadOptions,
+    ) -> Result<ReservedRead, Problem> {
         let each = asked.for_each_of(self.partitions());
         let texts = each.bytes_max.min(each.limit * VERSION_BYTES_MAX);
         let bytes = (texts + each.limit * ROW_BYTES) * self.partitions() * FURTHER_COPIES;
         let question = MeterQuestion::List(Box::new(each));
-        let mut held = self.weighed(question, bytes, options).await?;
+        let mut held = self.read_reserving(question, bytes, options).await?;
         held.read.value.list.truncate(asked.limit);
         Ok(held)
     }
@@ -205,17 +218,17 @@ impl MeterReads<'_> {
         question: MeterQuestion,
         options: ReadOptions,
     ) -> Result<Read<Metered>, Problem> {
-        Ok(self.weighed(question, 0, options).await?.read)
+        Ok(self.read_reserving(question, 0, options).await?.read)
     }
 
     /// Runs a query that may allocate up to `bytes`, once its share has a free slot and enough
     /// memory.
-    async fn weighed(
+    async fn read_reserving(
         self,
         question: MeterQuestion,
         bytes: usize,
         mut options: ReadOptions,
-    ) -> Result<Held, Problem> {
+    ) -> Result<ReservedRead, Problem> {
         let Self { app, caller, grant } = self;
         if question.is_extended()
             && let Some(why) = older_format(app)
@@ -234,7 +247,7 @@ impl MeterReads<'_> {
         let admitted = async {
             let lane = if is_scan { Lane::Scans } else { Lane::Totals };
             let turn = (app.usage_reads.admit((query.share(), lane), &mut options)).await?;
-            let memory = if bytes > UNWEIGHED_BYTES_MAX {
+            let memory = if bytes > UNRESERVED_BYTES_MAX {
                 Some(
                     app.usage_reads
                         .reserve(query.share(), bytes, &mut options)
@@ -247,7 +260,7 @@ impl MeterReads<'_> {
         };
         let (_turn, _memory) = caller.unless_gone(admitted).await??;
         let read = read_with(app, caller, &query, options).await?;
-        Ok(Held { read, _memory })
+        Ok(ReservedRead { read, _memory })
     }
 }
 
@@ -282,7 +295,7 @@ mod tests {
         for (partitions, bytes_max) in [
             (1, SHARE_BYTES_MAX),
             (64, SHARE_BYTES_MAX),
-            (3, UNWEIGHED_BYTES_MAX),
+            (3, UNRESERVED_BYTES_MAX),
         ] {
             let bytes = page_bytes(&shrunk(&counting, partitions, bytes_max), partitions);
             assert!((bytes_max / 100 * 99..=bytes_max).contains(&bytes));

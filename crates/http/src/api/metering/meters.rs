@@ -11,7 +11,7 @@ use axum::extract::State;
 use serde::Serialize;
 use utoipa::{IntoParams, ToSchema};
 
-use super::meter_reads::{Held, MeterReads};
+use super::meter_reads::{MeterReads, ReservedRead};
 use crate::api::ids::tenants::spans;
 use crate::api::ids::usage::{PeriodParams, schedule_at};
 use crate::api::openapi_types::{KeyProblems, ReadParams, ReadProblems, TenantParam};
@@ -295,7 +295,7 @@ pub(crate) async fn get_meter(
         caller: &caller,
         grant: &grant,
     };
-    let Held { read, .. } = &reads.page(&asked, options.clone()).await?;
+    let ReservedRead { read, .. } = &reads.page(&asked, options.clone()).await?;
     let unknown = reads.unknown_names(&asked, read, options).await;
     let (page, boundaries) = (&read.value.page, &schedule.boundaries());
     let (cells, writer) = (
@@ -362,7 +362,7 @@ pub(crate) async fn get_meter_run(
         caller: &caller,
         grant: &grant,
     };
-    let Held { read, .. } = &read_run(reads, &asked, least, options.clone()).await?;
+    let ReservedRead { read, .. } = &read_run(reads, &asked, least, options.clone()).await?;
     let unknown = reads.unknown_names(&asked, read, options).await;
     let writer = Writer {
         asked: &asked,
@@ -407,7 +407,7 @@ async fn read_run(
     asked: &PageOf,
     least: Option<Decimal>,
     options: ReadOptions,
-) -> Result<Held, Problem> {
+) -> Result<ReservedRead, Problem> {
     let (mut next, deadline) = (asked.clone(), Instant::now() + SEARCH_TIME_MAX);
     if least.is_some() {
         next.limits = (TENANTS_MAX, next.limits.1.max(TENANTS_MAX));

@@ -12,7 +12,7 @@ use jiff::Timestamp;
 use serde::{Serialize, Serializer};
 use utoipa::{IntoParams, ToSchema};
 
-use super::meter_reads::{Held, MeterReads};
+use super::meter_reads::{MeterReads, ReservedRead};
 use crate::api::ids::usage::schedule_from;
 use crate::api::openapi_types::{KeyProblems, ReadParams, ReadProblems, TenantParam};
 use crate::app::App;
@@ -234,7 +234,7 @@ pub(crate) async fn get_readings(
         caller: &caller,
         grant: &grant,
     };
-    let Held { read, .. } = &reads.list(&asked, options).await?;
+    let ReservedRead { read, .. } = &reads.list(&asked, options).await?;
     let page = &read.value.list;
     let answer = ReadingsAnswer {
         tenant: &name,

@@ -293,7 +293,9 @@ pub(crate) async fn get_counters(State(app): State<Arc<App>>) -> Whole {
     };
     json(&CountersAnswer {
         last_backup_ms: app.last_backup_ms(&counters),
-        wrong_clock: clock::check().err().map(|problem| problem.told().1),
+        wrong_clock: clock::check()
+            .err()
+            .map(|problem| problem.kind_and_detail().1),
         older_format: older_format(&app),
         counters: counters.into_iter().map(answer).collect(),
         certificate_expires_ms: app.certificate.as_ref().and_then(Certificate::expires_ms),

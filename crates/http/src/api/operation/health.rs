@@ -137,9 +137,9 @@ pub(crate) async fn readyz(
 }
 
 /// Fails if the node is shutting down.
-pub(crate) fn runs(app: &App) -> Result<(), Problem> {
+pub(crate) fn check_running(app: &App) -> Result<(), Problem> {
     if let Some(end) = app.coordinator.unasked_end() {
-        return Err(ends(&end));
+        return Err(task_ended(&end));
     }
     if app.coordinator.is_leaving() || !app.coordinator.is_open() {
         return Err(going_down());
@@ -149,7 +149,7 @@ pub(crate) fn runs(app: &App) -> Result<(), Problem> {
 
 /// Checks whether posts are accepted. Among `counters`, only in-process counters matter.
 fn ready_for_writes(app: &App, counters: &[CounterInfo]) -> Result<(), Problem> {
-    runs(app)?;
+    check_running(app)?;
     if app.dates_items {
         clock::check()?;
     }
@@ -178,7 +178,7 @@ fn ready_for_writes(app: &App, counters: &[CounterInfo]) -> Result<(), Problem> 
 
 /// Checks the coordinator's own preconditions for exact reads. Does not check the counters.
 fn can_be_exact(app: &App) -> Result<(), Problem> {
-    runs(app)?;
+    check_running(app)?;
     if !app.coordinator.is_started() {
         let parts = app.coordinator.partitions().zip(app.coordinator.parts());
         let waiting = parts.filter(|(_, part)| !part.is_started());
@@ -255,19 +255,19 @@ pub(crate) fn with_refusal(what: &str, refusal: Option<String>) -> String {
 
 /// Returns why posts are rejected and why reads cannot be exact. `None` means ready.
 pub(crate) fn reasons(app: &App, counters: &[CounterInfo]) -> (Option<String>, Option<String>) {
-    let detail = |problem: Problem| problem.told().1;
+    let detail = |problem: Problem| problem.kind_and_detail().1;
     let can_be_exact = can_be_exact(app).and_then(|()| {
         let mut down: BTreeSet<_> = app.coordinator.partitions().collect();
         for counter in counters.iter().filter(|counter| keeps_up(counter)) {
             down.remove(&counter.partition);
         }
-        let theirs = counters
+        let affected = counters
             .iter()
             .filter(|counter| down.contains(&counter.partition));
         if down.is_empty() {
             Ok(())
         } else {
-            Err(nobody_keeps_up(theirs))
+            Err(nobody_keeps_up(affected))
         }
     });
     let refuses_posts = ready_for_writes(app, counters).err();
@@ -280,7 +280,7 @@ pub(crate) fn going_down() -> Problem {
 }
 
 /// The problem of a node that shuts down because one of its tasks has ended.
-pub(crate) fn ends(end: &UnaskedEnd) -> Problem {
+pub(crate) fn task_ended(end: &UnaskedEnd) -> Problem {
     Problem::not_ready(format!("The node is shutting down: {end}. See its log."))
 }
 

@@ -350,7 +350,7 @@ impl<'a> Post<'a> {
         } else {
             let validity = Validity::now(self.app, self.grant, head.partial);
             validity.apply(&mut permit, &mut self.findings, |rules| {
-                of_headers(headers, rules)
+                parse_binary_event(headers, rules)
             })?
         };
         Ok(Parsed {
@@ -512,7 +512,7 @@ impl ParseOptions {
 }
 
 /// Parses a binary-mode CloudEvent from the headers. The body is the event's data, and is ignored.
-fn of_headers(headers: &HeaderMap, rules: Rules<'_>) -> Result<Items, Problem> {
+fn parse_binary_event(headers: &HeaderMap, rules: Rules<'_>) -> Result<Items, Problem> {
     let mut headers = headers
         .iter()
         .map(|(name, value)| (name.as_str(), value.as_bytes()));
