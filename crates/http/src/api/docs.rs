@@ -28,8 +28,9 @@ use crate::route_table::RouteTable;
 #[openapi(
     info(
         title = "Headcount",
-        description = "Counts items per tenant, each item once. After a crash, no acknowledged \
-            item is lost and no item counts twice.\n\nErrors are `application/problem+json` \
+        description = "Counts distinct ids and sums amounts per tenant, exactly once, for usage \
+            billing and active users. After a crash, no acknowledged item is lost and no item \
+            counts twice.\n\nErrors are `application/problem+json` \
             (RFC 9457). After a 503, the same request can be sent again unchanged.",
     ),
     servers((url = ".")),
