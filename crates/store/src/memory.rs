@@ -422,13 +422,13 @@ impl Store for MemoryStore {
         self.commit()?;
         let mut committed = self.shared.committed.write();
         let mut items = self.shared.items.write();
-        for (tenant, hashes) in &ingest {
-            committed.has_extended |= tenant.is_extended();
-            match tenant.kind() {
+        for (group, hashes) in &ingest {
+            committed.has_extended |= group.is_extended();
+            match group.kind() {
                 GroupKind::Readings => hashes
                     .iter()
-                    .for_each(|hash| items.add_reading(tenant, *hash)),
-                _ => committed.add_ingested(tenant, items.insert(tenant, hashes)),
+                    .for_each(|hash| items.add_reading(group, *hash)),
+                _ => committed.add_ingested(group, items.insert(group, hashes)),
             }
         }
         if !committed.erased().is_empty() {

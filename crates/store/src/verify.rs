@@ -135,34 +135,34 @@ pub fn recount_part(
     while next_items.is_some() || stored.is_some() {
         // The next tenant that has items or a count.
         let of_items = next_items.as_ref().map(|items| &items.tenant);
-        let of_counts = stored.as_ref().map(|(tenant, _)| tenant);
-        let Some(tenant) = of_items.into_iter().chain(of_counts).min().cloned() else {
+        let of_counts = stored.as_ref().map(|(group, _)| group);
+        let Some(group) = of_items.into_iter().chain(of_counts).min().cloned() else {
             break;
         };
         let mut recounted = vec![0; usize::from(partitioning.count())];
-        while let Some(group) = next_items.take_if(|items| items.tenant == tenant) {
-            report.add(&group, part);
-            count(&group, partitioning, &mut recounted);
+        while let Some(keys) = next_items.take_if(|items| items.tenant == group) {
+            report.add(&keys, part);
+            count(&keys, partitioning, &mut recounted);
             next_items = items.next().transpose()?;
         }
         let mut known = vec![0; recounted.len()];
         if let Some((_, counts_of_it)) =
-            stored.take_if(|(known, _): &mut GroupCounts| *known == tenant)
+            stored.take_if(|(known, _): &mut GroupCounts| *known == group)
         {
             known = counts_of_it.into_vec();
             stored = counts.next().transpose()?;
         }
-        report.tenants += u64::from(tenants.is_new(&tenant)?);
+        report.tenants += u64::from(tenants.is_new(&group)?);
         if known != recounted {
             report.differences.push(Difference {
-                tenant,
+                tenant: group,
                 stored: known.iter().sum(),
                 recounted: recounted.iter().sum(),
             });
         }
     }
-    for group in readings {
-        report.add(&group?, part);
+    for keys in readings {
+        report.add(&keys?, part);
     }
     Ok(report)
 }
@@ -270,10 +270,16 @@ mod tests {
         let name = TenantName::new("a").expect("valid");
         let groups = [name.sightings(Quarter::LAST), name.into()];
         let mut found = Recount::default();
-        for (tenant, ids) in groups.into_iter().zip([&["1"][..], &["1", "2"]]) {
+        for (group, ids) in groups.into_iter().zip([&["1"][..], &["1", "2"]]) {
             let hashes = ids.iter().map(|id| ItemHash::of_id(id)).collect();
             let whole = (Partition(0), Partitioning::SINGLE);
-            found.add(&TenantItems { tenant, hashes }, whole);
+            found.add(
+                &TenantItems {
+                    tenant: group,
+                    hashes,
+                },
+                whole,
+            );
         }
         assert_eq!((found.items, found.sightings), (2, 1));
     }

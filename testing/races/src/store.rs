@@ -81,8 +81,11 @@ fn recount(reader: &DiskReader) {
     let snapshot = reader.snapshot().expect("a snapshot");
     let mut keys = Vec::new();
     for items in snapshot.items {
-        let TenantItems { tenant, hashes } = items.expect("read");
-        keys.extend(hashes.into_iter().map(|hash| (tenant.clone(), hash)));
+        let TenantItems {
+            tenant: group,
+            hashes,
+        } = items.expect("read");
+        keys.extend(hashes.into_iter().map(|hash| (group.clone(), hash)));
     }
     assert!(keys.is_sorted_by(|a, b| a < b), "a key is in two places");
     assert_eq!(keys.len() as u64, snapshot.committed.items());

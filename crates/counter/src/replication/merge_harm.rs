@@ -338,10 +338,10 @@ mod tests {
         TenantName::new(text).expect("valid")
     }
 
-    fn keys(tenant: GroupName, ids: impl IntoIterator<Item = u32>) -> TenantItems {
+    fn keys(group: GroupName, ids: impl IntoIterator<Item = u32>) -> TenantItems {
         let hashes = ids.into_iter().map(|id| ItemHash::of_id(&id.to_string()));
         TenantItems {
-            tenant,
+            tenant: group,
             hashes: hashes.collect(),
         }
     }

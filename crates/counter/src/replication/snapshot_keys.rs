@@ -75,17 +75,21 @@ impl Keys {
 
     /// Reads the next part.
     async fn read(&mut self) -> Result<(), QueryError> {
-        let Part::Keys { tenant, hashes } = self.part().await? else {
+        let Part::Keys {
+            tenant: group,
+            hashes,
+        } = self.part().await?
+        else {
             self.has_ended = true;
             return Ok(());
         };
-        self.erased.extend(tenant.erased());
-        match tenant.version() {
+        self.erased.extend(group.erased());
+        match group.version() {
             Some(version) => {
-                let reading = |hash| ((tenant.tenant().into(), hash), version.clone());
+                let reading = |hash| ((group.tenant().into(), hash), version.clone());
                 self.readings.extend(hashes.into_iter().map(reading));
             }
-            None => self.rest = Some((tenant, hashes.into())),
+            None => self.rest = Some((group, hashes.into())),
         }
         Ok(())
     }

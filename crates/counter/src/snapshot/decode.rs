@@ -229,13 +229,13 @@ impl SnapshotDecoder {
 
     fn read_keys(&mut self, fields: &mut Fields<'_>) -> Result<(), SnapshotError> {
         loop {
-            let (tenant, hashes) = fields.take_tenant()?;
-            let (needed, rule) = match tenant.kind() {
+            let (group, hashes) = fields.take_tenant()?;
+            let (needed, rule) = match group.kind() {
                 GroupKind::Mark | GroupKind::Voids => {
                     (VERSION_DELETIONS, "only version 3 has voids and marks")
                 }
                 GroupKind::Sightings => (VERSION_DATED, "version 1 has no sightings"),
-                GroupKind::Readings if tenant.is_extended() => {
+                GroupKind::Readings if group.is_extended() => {
                     (VERSION_EXTENDED, "only version 5 has extended readings")
                 }
                 GroupKind::ReadingIds | GroupKind::Readings => {
@@ -250,7 +250,7 @@ impl SnapshotDecoder {
             let (first, greatest) = (hashes.first(), hashes.last().copied());
             let ascend = hashes.is_sorted_by(|one, next| one < next);
             let continues = match &self.last {
-                Some((last, hash)) if *last == tenant => Some(Some(hash) < first),
+                Some((last, hash)) if *last == group => Some(Some(hash) < first),
                 _ => None,
             };
             if !ascend || continues == Some(false) {
@@ -260,8 +260,11 @@ impl SnapshotDecoder {
             }
             self.tenants += u64::from(continues.is_none());
             self.items += hashes.len() as u64;
-            self.last = greatest.map(|greatest| (tenant.clone(), greatest));
-            self.parts.push_back(Part::Keys { tenant, hashes });
+            self.last = greatest.map(|greatest| (group.clone(), greatest));
+            self.parts.push_back(Part::Keys {
+                tenant: group,
+                hashes,
+            });
             if fields.0.is_empty() {
                 return Ok(());
             }

@@ -30,8 +30,8 @@ pub struct SnapshotEncoder {
     /// The number of encoded ranges of the first remaining epoch.
     ranges_done: usize,
     frames: Frames,
-    /// The tenant of the last key.
-    tenant: Option<GroupName>,
+    /// The group of the last key.
+    group: Option<GroupName>,
     /// Tenants and items so far.
     tenants: u64,
     items: u64,
@@ -67,7 +67,7 @@ impl SnapshotEncoder {
             groups: Box::new(items.chain(readings)),
             held: None,
             frames: Frames::default(),
-            tenant: None,
+            group: None,
             tenants: 0,
             items: 0,
             readings: 0,
@@ -120,14 +120,21 @@ impl SnapshotEncoder {
         let mut open: Option<(usize, u32)> = None;
         loop {
             let next = self.held.take().map(Ok).or_else(|| self.groups.next());
-            let Some(TenantItems { tenant, hashes }) = next.transpose()? else {
+            let Some(TenantItems {
+                tenant: group,
+                hashes,
+            }) = next.transpose()?
+            else {
                 break;
             };
-            let continues = self.tenant.as_ref() == Some(&tenant);
+            let continues = self.group.as_ref() == Some(&group);
             if open.is_none() || !continues {
-                let name = tenant.as_str().as_bytes();
+                let name = group.as_str().as_bytes();
                 if content.len() + 2 + name.len() + 4 + ITEM_HASH_BYTES > FRAME_BYTES_MAX {
-                    self.held = Some(TenantItems { tenant, hashes });
+                    self.held = Some(TenantItems {
+                        tenant: group,
+                        hashes,
+                    });
                     break;
                 }
                 content.extend_from_slice(&(name.len() as u16).to_le_bytes());
@@ -135,13 +142,13 @@ impl SnapshotEncoder {
                 open = Some((content.len(), 0));
                 content.extend_from_slice(&0_u32.to_le_bytes());
                 self.tenants += u64::from(!continues);
-                self.tenant = Some(tenant.clone());
+                self.group = Some(group.clone());
             }
             let room = (FRAME_BYTES_MAX - content.len()) / ITEM_HASH_BYTES;
             let (fitting, rest) = hashes.split_at(room.min(hashes.len()));
             ItemHash::append_all(fitting, &mut content);
             self.items += fitting.len() as u64;
-            if tenant.kind() == GroupKind::Readings {
+            if group.kind() == GroupKind::Readings {
                 self.readings += fitting.len() as u64;
             }
             if let Some((at, count)) = &mut open {
@@ -150,7 +157,10 @@ impl SnapshotEncoder {
             }
             if !rest.is_empty() {
                 let hashes = rest.into();
-                self.held = Some(TenantItems { tenant, hashes });
+                self.held = Some(TenantItems {
+                    tenant: group,
+                    hashes,
+                });
                 break;
             }
         }

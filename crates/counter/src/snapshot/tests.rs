@@ -29,9 +29,9 @@ fn snapshot(items: &Items, epochs: &[(u128, u64, u64)]) -> Snapshot {
     };
     let mut store = MemoryStore::new(shape);
     for (name, hashes) in items {
-        let tenant = GroupName::new(name).expect("valid");
+        let group = GroupName::new(name).expect("valid");
         store
-            .insert(Partition(0), &tenant, hashes)
+            .insert(Partition(0), &group, hashes)
             .expect("inserted");
     }
     let mut position = Position::default();
@@ -105,9 +105,12 @@ fn gather(parts: Vec<Part>) -> (Position, Items) {
     for part in parts {
         assert!(!ended, "nothing follows the end");
         match part {
-            Part::Keys { tenant, hashes } => {
+            Part::Keys {
+                tenant: group,
+                hashes,
+            } => {
                 items
-                    .entry(tenant.as_str().to_owned())
+                    .entry(group.as_str().to_owned())
                     .or_default()
                     .extend(hashes);
             }

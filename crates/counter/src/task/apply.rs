@@ -131,15 +131,15 @@ fn insert(
 /// The id key for each key in `groups`, in the same order.
 fn ids_of<'g>(groups: impl IntoIterator<Item = &'g TenantItems>) -> Vec<TenantItems> {
     let mut ids: Vec<TenantItems> = Vec::new();
-    for group in groups {
-        let tenant = group.tenant.ids();
+    for items in groups {
+        let group = items.tenant.ids();
         match ids.last_mut() {
-            Some(last) if last.tenant == tenant => {
-                last.hashes.extend_from_slice(&group.hashes);
+            Some(last) if last.tenant == group => {
+                last.hashes.extend_from_slice(&items.hashes);
             }
             _ => ids.push(TenantItems {
-                tenant,
-                hashes: group.hashes.clone(),
+                tenant: group,
+                hashes: items.hashes.clone(),
             }),
         }
     }

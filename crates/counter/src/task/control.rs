@@ -111,8 +111,8 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
         match command {
             Command::Begin => self.store.begin_ingest()?,
             Command::Keys(keys) => {
-                for (tenant, hashes) in keys {
-                    self.store.ingest(&tenant, &hashes)?;
+                for (group, hashes) in keys {
+                    self.store.ingest(&group, &hashes)?;
                 }
             }
             Command::Finish {
@@ -166,9 +166,12 @@ impl SnapshotCollector {
     pub(crate) fn take(&mut self, part: Part) -> Option<SnapshotKeys> {
         match part {
             Part::Head { position, .. } => self.position = Some(position),
-            Part::Keys { tenant, hashes } => {
+            Part::Keys {
+                tenant: group,
+                hashes,
+            } => {
                 self.waiting += hashes.len();
-                match tenant.kind() {
+                match group.kind() {
                     GroupKind::Ids => {
                         let voided = self.voids.min(hashes.len() as u64);
                         self.voids -= voided;
@@ -179,7 +182,7 @@ impl SnapshotCollector {
                     GroupKind::Readings => self.readings += hashes.len() as u64,
                     GroupKind::Mark | GroupKind::ReadingIds => {}
                 }
-                self.keys.push((tenant, hashes));
+                self.keys.push((group, hashes));
                 if self.waiting >= INGEST_ITEMS_MAX {
                     self.waiting = 0;
                     return Some(std::mem::take(&mut self.keys));
@@ -286,8 +289,8 @@ mod tests {
     async fn the_keys_of_a_snapshot_count_only_once_it_is_finished() {
         let world = World::start();
         world.control.send(Command::Begin).await.expect("it runs");
-        let tenant = GroupName::new("t").expect("valid");
-        let keys = Command::Keys(vec![(tenant, vec![ItemHash::of_id("1")])]);
+        let group = GroupName::new("t").expect("valid");
+        let keys = Command::Keys(vec![(group, vec![ItemHash::of_id("1")])]);
         world.control.send(keys).await.expect("it runs");
         assert_eq!(world.state().await, (0, false));
         world.finish(0).await;

@@ -79,8 +79,8 @@ impl GrowthSample {
                     self.present.add(name, count, &mut self.random);
                 }
                 GroupKind::ReadingIds => {
-                    let tenant = GroupName::from(name.tenant());
-                    self.present.add(&tenant, count, &mut self.random);
+                    let group = GroupName::from(name.tenant());
+                    self.present.add(&group, count, &mut self.random);
                 }
                 GroupKind::Mark | GroupKind::Sightings | GroupKind::Readings => {}
             }
@@ -106,15 +106,15 @@ impl GrowthSample {
         let mut estimates: HashMap<&GroupName, f64> = HashMap::new();
         for window in &windows {
             let weight = window.items as f64 / window.sample.len().max(1) as f64;
-            for tenant in window.sample.iter().filter(|group| group.is_ids()) {
-                *estimates.entry(tenant).or_default() += weight;
+            for group in window.sample.iter().filter(|group| group.is_ids()) {
+                *estimates.entry(group).or_default() += weight;
             }
         }
         let mut fastest: Vec<(&GroupName, f64)> = estimates.into_iter().collect();
         fastest.sort_unstable_by(|(a, of_a), (b, of_b)| of_b.total_cmp(of_a).then(a.cmp(b)));
         let named = fastest.into_iter().take(limit);
-        let named = named.map(|(tenant, new)| TenantGrowth {
-            tenant: tenant.tenant().into(),
+        let named = named.map(|(group, new)| TenantGrowth {
+            tenant: group.tenant().into(),
             new: new.round() as u64,
         });
         let begun = windows.first().map_or(now, |window| window.begun);

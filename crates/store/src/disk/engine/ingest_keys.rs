@@ -55,8 +55,8 @@ impl KeyBuffer {
             .keys
             .chunk_by(|one, next| one.tenant() == next.tenant());
         groups.filter_map(|keys| {
-            let tenant = self.tenants.get(keys.first()?.tenant().0 as usize)?;
-            Some((tenant, keys.iter().map(Key::hash).collect()))
+            let group = self.tenants.get(keys.first()?.tenant().0 as usize)?;
+            Some((group, keys.iter().map(Key::hash).collect()))
         })
     }
 
@@ -91,7 +91,7 @@ impl IngestKeys {
     /// Adds keys that the store does not have.
     pub(crate) fn push(&mut self, shared: &Shared, keys: &KeyBuffer) -> Result<(), StoreError> {
         let mut groups = keys.groups();
-        groups.try_for_each(|(tenant, hashes)| self.push_absent(shared, tenant, &hashes))
+        groups.try_for_each(|(group, hashes)| self.push_absent(shared, group, &hashes))
     }
 
     /// Adds keys of a tenant that the store does not have.
@@ -121,7 +121,7 @@ impl IngestKeys {
         drop((tenants, keys));
         let run = write(shared, |writer| {
             let mut groups = sorted.groups();
-            groups.try_for_each(|(tenant, hashes)| writer.push(tenant, hashes))
+            groups.try_for_each(|(group, hashes)| writer.push(group, hashes))
         })?;
         self.add(shared, run);
         if self.runs.len() >= RUNS_MAX {
@@ -206,8 +206,8 @@ fn write(
 /// Writes all keys of a stream.
 pub(crate) fn copy(keys: &mut MergeIter, writer: &mut RunWriter) -> Result<(), StoreError> {
     let mut hashes = Vec::with_capacity(KEYS_AT_ONCE);
-    while let Some(tenant) = keys.next(&mut hashes)? {
-        writer.push(tenant, &hashes)?;
+    while let Some(group) = keys.next(&mut hashes)? {
+        writer.push(group, &hashes)?;
     }
     Ok(())
 }

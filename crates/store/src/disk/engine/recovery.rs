@@ -459,9 +459,9 @@ impl<'r> Replay<'r> {
         };
         frozen.ledger.absorb(&full.ledger);
         frozen.meters.absorb(&full.meters);
-        for (tenant, hashes) in full.sorted().groups() {
+        for (group, hashes) in full.sorted().groups() {
             for hash in hashes {
-                frozen.insert(tenant, hash);
+                frozen.insert(group, hash);
             }
         }
     }

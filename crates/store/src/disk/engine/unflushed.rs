@@ -63,7 +63,7 @@ impl Unflushed {
         }
         let rows = ledger
             .rows()
-            .filter(|(tenant, _)| !committed.erased().hides(tenant));
+            .filter(|(group, _)| !committed.erased().hides(group));
         other_bytes += rows.count() as u64 * RUN_KEY_BYTES_MAX;
         Self {
             ledger,

@@ -119,8 +119,8 @@ fn encode_payload(out: &mut Vec<u8>, staged: &WriteBatch, keys: &[Key]) {
         Some(true) => 2,
     });
     out.extend_from_slice(&(staged.tenants().len() as u32).to_le_bytes());
-    for tenant in staged.tenants() {
-        encode_name(out, tenant);
+    for group in staged.tenants() {
+        encode_name(out, group);
     }
     out.extend_from_slice(&(staged.records().len() as u32).to_le_bytes());
     for &(id, checksum) in staged.records() {

@@ -156,8 +156,8 @@ mod tests {
         };
         frames.frame.extend(head.encode());
         frames.end_frame().expect("written");
-        for tenant in (0..TENANTS).map(tenant_name) {
-            let name = tenant.as_str().as_bytes();
+        for group in (0..TENANTS).map(tenant_name) {
+            let name = group.as_str().as_bytes();
             frames.frame.extend((name.len() as u16).to_le_bytes());
             frames.frame.extend(name.iter().chain(&[1]));
             frames.end_full_frame().expect("written");

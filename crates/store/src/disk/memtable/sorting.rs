@@ -87,9 +87,9 @@ mod tests {
             let sorted = sort_keys(&tenants, &keys.collect::<Vec<_>>());
             prop_assert!(sorted.follow(None));
             let mut all = Vec::new();
-            for (tenant, hashes) in sorted.groups() {
+            for (group, hashes) in sorted.groups() {
                 prop_assert!(!hashes.is_empty());
-                all.extend(hashes.iter().map(|hash| (tenant, *hash)));
+                all.extend(hashes.iter().map(|hash| (group, *hash)));
             }
             prop_assert_eq!(all, Vec::from_iter(set));
         }

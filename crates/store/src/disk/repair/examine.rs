@@ -266,7 +266,7 @@ impl Examination {
             last = keys.last().or(last);
             if keys
                 .groups()
-                .any(|(tenant, hashes)| denies(run, part, tenant, hashes))
+                .any(|(group, hashes)| denies(run, part, group, hashes))
             {
                 self.note(run.wrong_block(number, DENIED));
             }
@@ -293,10 +293,10 @@ fn is_in_place(
     last: Option<&(GroupName, ItemHash)>,
 ) -> bool {
     let first = keys.groups().next();
-    let first = first.and_then(|(tenant, hashes)| Some((tenant, *hashes.first()?)));
+    let first = first.and_then(|(group, hashes)| Some((group, *hashes.first()?)));
     let begin = run.index.begin(number);
     begin <= first
-        && begin > last.map(|(tenant, hash)| (tenant, *hash))
+        && begin > last.map(|(group, hash)| (group, *hash))
         && keys.hashes.len() as u64 == run.index.keys_of(number)
         && keys.follow(last)
 }

@@ -120,8 +120,8 @@ pub fn is_ledger_right(reader: &DiskReader) -> Result<bool, StoreError> {
         }
         merged.advance()?;
     }
-    for (tenant, row) in recent.rows().filter(|(tenant, _)| !erased.hides(tenant)) {
-        stored.add(tenant.as_str(), row);
+    for (group, row) in recent.rows().filter(|(group, _)| !erased.hides(group)) {
+        stored.add(group.as_str(), row);
     }
     let lacks_lines = shared.manifest.lock().lines_derived.is_none();
     Ok(derived.sum == stored.sum

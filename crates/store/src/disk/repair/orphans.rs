@@ -66,9 +66,9 @@ pub fn count_orphans(reader: &DiskReader) -> Result<u64, StoreError> {
     let groups = items.take_while(|read| !read.as_ref().is_ok_and(|group| group.tenant.is_ids()));
     // Take the version after the snapshot, so that it has all ids of the snapshot's commit.
     let version = reader.shared.version();
-    let is_in_memory = |tenant: &GroupName, hash: &ItemHash| {
+    let is_in_memory = |group: &GroupName, hash: &ItemHash| {
         let mut memtables = version.frozen.iter().chain([&version.memtable]);
-        memtables.any(|memtable| memtable.read().contains(tenant, hash))
+        memtables.any(|memtable| memtable.read().contains(group, hash))
     };
     let count = |needed: &mut NeededIds| {
         let missing = needed.take_missing(&version.runs, is_in_memory);

@@ -69,16 +69,16 @@ impl Unfinished<'_> {
     /// Writes the missing ids as a run, merged with smaller runs other than the first `copied`
     /// runs.
     fn write_missing(&mut self, needed: &mut NeededIds, copied: usize) -> Result<(), StoreError> {
-        let missing = needed.take_missing(self.runs, |tenant, hash| {
-            let ids = self.journaled.get(tenant);
+        let missing = needed.take_missing(self.runs, |group, hash| {
+            let ids = self.journaled.get(group);
             ids.is_some_and(|ids| ids.binary_search(hash).is_ok())
         })?;
         if missing.keys.is_empty() {
             return Ok(());
         }
         let ids = sort_keys(&missing.tenants, &missing.keys);
-        for (tenant, hashes) in ids.groups() {
-            self.committed.add_ingested(tenant, hashes.len() as u64);
+        for (group, hashes) in ids.groups() {
+            self.committed.add_ingested(group, hashes.len() as u64);
         }
         let (mut keys, mut sources) = (ids.hashes.len() as u64, vec![Source::memory(ids)]);
         while self.runs.len() > copied

@@ -255,12 +255,12 @@ impl Copies {
         mut writer: RunWriter,
     ) -> Result<Run, StoreError> {
         let mut buffer = KeyBuffer::default();
-        read_intact(from, number, |tenant, hashes| {
-            self.intact.add(tenant, hashes.len());
-            let journaled = self.journaled.get(tenant).map_or(&[][..], Vec::as_slice);
+        read_intact(from, number, |group, hashes| {
+            self.intact.add(group, hashes.len());
+            let journaled = self.journaled.get(group).map_or(&[][..], Vec::as_slice);
             let mut hashes = hashes.to_vec();
             hashes.retain(|hash| journaled.binary_search(hash).is_err());
-            buffer.push(tenant, &hashes);
+            buffer.push(group, &hashes);
             if buffer.keys.len() < KEYS_AT_ONCE {
                 Ok(())
             } else {
@@ -283,9 +283,9 @@ impl Copies {
         self.lookups
             .remove_known(&buffer.asked(), &mut keys, runs)?;
         buffer.keys = keys;
-        for (tenant, hashes) in buffer.groups() {
-            self.committed.add_ingested(tenant, hashes.len() as u64);
-            writer.push(tenant, &hashes)?;
+        for (group, hashes) in buffer.groups() {
+            self.committed.add_ingested(group, hashes.len() as u64);
+            writer.push(group, &hashes)?;
         }
         buffer.clear();
         Ok(())
@@ -363,10 +363,10 @@ fn read_commits(reader: &mut SegmentReader, journaled: &mut Journaled) -> Result
         tenants.extend(commit.tenants);
         for key in commit.keys {
             // The opening of the new store refuses a key without a tenant.
-            if let Some(tenant) = tenants.get(key.tenant().0 as usize) {
+            if let Some(group) = tenants.get(key.tenant().0 as usize) {
                 journaled
                     .keys
-                    .entry(tenant.clone())
+                    .entry(group.clone())
                     .or_default()
                     .push(key.hash());
             }
@@ -414,8 +414,8 @@ pub(crate) fn read_intact(
         if !is_read {
             continue;
         }
-        for (tenant, hashes) in keys.groups() {
-            take(tenant, hashes)?;
+        for (group, hashes) in keys.groups() {
+            take(group, hashes)?;
         }
         last = keys.last();
         damaged.extend((next < number).then_some(next..number));

@@ -103,7 +103,7 @@ impl BlockBuilder {
         self.bytes.truncate(HEAD_BYTES);
         self.bytes.fill(0);
         self.groups = 0;
-        self.open.take().map(|(tenant, ..)| tenant)
+        self.open.take().map(|(group, ..)| group)
     }
 }
 
@@ -192,18 +192,18 @@ pub(crate) fn find(bytes: &[u8], group: &GroupName, hash: &ItemHash) -> Option<K
 /// bytes cannot be decoded.
 pub(crate) fn hashes_of<'b>(
     bytes: &'b [u8],
-    tenant: &GroupName,
+    group: &GroupName,
 ) -> Option<(u64, &'b [[u8; ITEM_HASH_BYTES]])> {
-    let name = tenant.as_str().as_bytes();
+    let name = group.as_str().as_bytes();
     let mut groups = Groups::new(bytes)?;
     let mut before = 0;
     // The previous group's name is less than `name`, and shares a prefix of this length with it.
     let mut matched = 0;
-    while let Some(group) = groups.next()? {
-        match compare(&group, name, &mut matched) {
-            Ordering::Less => before += group.hashes.len() as u64,
+    while let Some(stored) = groups.next()? {
+        match compare(&stored, name, &mut matched) {
+            Ordering::Less => before += stored.hashes.len() as u64,
             Ordering::Greater => break,
-            Ordering::Equal => return Some((before, group.hashes)),
+            Ordering::Equal => return Some((before, stored.hashes)),
         }
     }
     Some((before, &[]))
@@ -265,9 +265,9 @@ impl DecodedKeys {
 
     /// The keys of the group at a position.
     pub(crate) fn group(&self, at: usize) -> (&GroupName, &[ItemHash]) {
-        let (tenant, end) = &self.ends[at];
+        let (group, end) = &self.ends[at];
         let first = at.checked_sub(1).map_or(0, |before| self.ends[before].1);
-        (tenant, &self.hashes[first..*end])
+        (group, &self.hashes[first..*end])
     }
 
     /// The last key.
@@ -277,10 +277,10 @@ impl DecodedKeys {
 
     /// Whether there is at least one key, and the keys strictly ascend from above `last`.
     pub(crate) fn follow(&self, last: Option<&(GroupName, ItemHash)>) -> bool {
-        let first = self.ends.first().map(|(tenant, _)| tenant);
+        let first = self.ends.first().map(|(group, _)| group);
         let first = first.zip(self.hashes.first().copied());
         let ascending = |hashes: &[ItemHash]| hashes.is_sorted_by(|one, next| one < next);
-        first > last.map(|(tenant, hash)| (tenant, *hash))
+        first > last.map(|(group, hash)| (group, *hash))
             && self.groups().all(|(_, hashes)| ascending(hashes))
             && self.ends.is_sorted_by(|(one, _), (next, _)| one < next)
     }
@@ -288,10 +288,10 @@ impl DecodedKeys {
     /// Appends the keys of a block. `None` if the bytes cannot be decoded.
     pub(crate) fn append(&mut self, bytes: &[u8]) -> Option<()> {
         each_group(bytes, &mut Vec::new(), |name, _, hashes| {
-            let tenant = GroupName::new(str::from_utf8(name).ok()?).ok()?;
+            let group = GroupName::new(str::from_utf8(name).ok()?).ok()?;
             self.hashes.extend(hashes.iter().copied().map(ItemHash));
             (!hashes.is_empty()).then_some(())?;
-            self.ends.push((tenant, self.hashes.len()));
+            self.ends.push((group, self.hashes.len()));
             Some(())
         })
     }
@@ -315,7 +315,7 @@ mod tests {
     /// Builds a block with as many keys as have room.
     fn build(keys: &Keys) -> (Vec<u8>, Keys) {
         let mut builder = BlockBuilder::new();
-        let fits = |(tenant, hash): &&(GroupName, ItemHash)| builder.push(tenant, &[*hash]) == 1;
+        let fits = |(group, hash): &&(GroupName, ItemHash)| builder.push(group, &[*hash]) == 1;
         let taken = keys.iter().take_while(fits).cloned().collect();
         let mut bytes = Vec::new();
         builder.finish(3, 4, &mut bytes);
@@ -335,9 +335,9 @@ mod tests {
             prop_assert_eq!(bytes.len(), BLOCK_BYTES);
             prop_assert!(is_intact(&bytes, 3, 4));
             prop_assert!(!is_intact(&bytes, 3, 5));
-            for (before, (tenant, hash)) in (0..).zip(&taken) {
+            for (before, (group, hash)) in (0..).zip(&taken) {
                 let place = KeyPosition { before, is_there: true };
-                prop_assert_eq!(find(&bytes, tenant, hash), Some(place));
+                prop_assert_eq!(find(&bytes, group, hash), Some(place));
             }
             let before = taken.iter().filter(|key| **key < absent).count() as u64;
             let place = KeyPosition { before, is_there: taken.contains(&absent) };
@@ -345,8 +345,8 @@ mod tests {
             let mut decoded = DecodedKeys::default();
             prop_assert_eq!(decoded.append(&bytes), Some(()));
             let mut all = Keys::new();
-            for (tenant, hashes) in decoded.groups() {
-                all.extend(hashes.iter().map(|hash| (tenant.clone(), *hash)));
+            for (group, hashes) in decoded.groups() {
+                all.extend(hashes.iter().map(|hash| (group.clone(), *hash)));
             }
             prop_assert_eq!(all, taken);
             bytes[at] ^= flip;

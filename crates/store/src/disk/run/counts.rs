@@ -169,26 +169,26 @@ impl RunTenants {
         if !self.load()? {
             return Ok(None);
         }
-        let (tenant, hashes) = self.keys.group(self.group);
-        let tenant = tenant.clone();
+        let (group, hashes) = self.keys.group(self.group);
+        let group = group.clone();
         self.group += 1;
         let mut counts = self.partitioning.zeros();
         if self.group < self.keys.ends.len() {
-            let of_tenant = self.partitioning.of_tenant(tenant.as_str());
+            let of_tenant = self.partitioning.of_tenant(group.as_str());
             count(hashes.iter().copied(), of_tenant, &mut counts);
-            return Ok(Some((tenant, counts)));
+            return Ok(Some((group, counts)));
         }
         // The last tenant of a block may have more keys in the next ones.
         self.run
-            .add_counts(&tenant, self.partitioning, &mut counts, &mut self.loaded)?;
-        let last = self.run.index.block_of(&tenant, &LAST_HASH);
+            .add_counts(&group, self.partitioning, &mut counts, &mut self.loaded)?;
+        let last = self.run.index.block_of(&group, &LAST_HASH);
         if let Some(last) = last.filter(|last| *last >= self.next_block) {
             self.next_block = last;
             // Skip that block's first group: the rest of this tenant, which is already counted.
             self.load()?;
             self.group = 1;
         }
-        Ok(Some((tenant, counts)))
+        Ok(Some((group, counts)))
     }
 }
 
@@ -245,17 +245,17 @@ impl TenantsIter {
 
     /// Returns the next tenant.
     pub(crate) fn next(&mut self) -> Result<Option<GroupCounts>, StoreError> {
-        let Some(Reverse(((tenant, mut sums), at))) = self.heads.pop() else {
+        let Some(Reverse(((group, mut sums), at))) = self.heads.pop() else {
             return Ok(None);
         };
         self.advance(at)?;
         while let Some(Reverse(((other, _), _))) = self.heads.peek()
-            && *other == tenant
+            && *other == group
             && let Some(Reverse(((_, counts), at))) = self.heads.pop()
         {
             add_up(&mut sums, &counts);
             self.advance(at)?;
         }
-        Ok(Some((tenant, sums)))
+        Ok(Some((group, sums)))
     }
 }

@@ -141,8 +141,8 @@ impl Index {
             let at = search.range.end;
             let end = self.first_of(at + 1);
             search.range = match self.tenants.get(at) {
-                Some(tenant) if tenant == search.tenant => self.first_of(at)..end,
-                Some(tenant) if at > 0 || tenant < search.tenant => end..end,
+                Some(group) if group == search.group => self.first_of(at)..end,
+                Some(group) if at > 0 || group < search.group => end..end,
                 _ => 0..0,
             };
         }
@@ -165,7 +165,7 @@ impl Index {
     pub(crate) fn last_before(&self, is_before: impl Fn(&str) -> bool) -> u64 {
         let tenants = self
             .tenants
-            .partition_point(|tenant| is_before(tenant.as_str()));
+            .partition_point(|group| is_before(group.as_str()));
         self.first_of(tenants).saturating_sub(1) as u64
     }
 
@@ -188,8 +188,8 @@ impl Index {
         let mut out = Vec::with_capacity(2 * KEY_BYTES);
         let tenant = |block: u64| self.begins.get(block as usize).map(|first| first.tenant);
         let is_same = block > 0 && tenant(block - 1) == tenant(block);
-        if let Some((tenant, hash)) = self.begin(block) {
-            let name = if is_same { "" } else { tenant.as_str() };
+        if let Some((group, hash)) = self.begin(block) {
+            let name = if is_same { "" } else { group.as_str() };
             out.extend_from_slice(&(name.len() as u16).to_le_bytes());
             out.extend_from_slice(name.as_bytes());
             out.extend_from_slice(&hash.0);
@@ -207,15 +207,15 @@ impl Index {
         while cursor.remaining() > 0 && !rest(&cursor).starts_with(&row_index::MARK) {
             let name = usize::from(cursor.u16()?);
             let name = str::from_utf8(cursor.take(name)?).ok()?;
-            let tenant = match (name, index.tenants.last()) {
+            let group = match (name, index.tenants.last()) {
                 ("", Some(last)) => last.clone(),
                 (name, _) => GroupName::new(name).ok()?,
             };
             let hash = ItemHash(cursor.array()?);
             let last = index.begin(index.blocks().wrapping_sub(1));
-            last.is_none_or(|last| last < (&tenant, hash))
+            last.is_none_or(|last| last < (&group, hash))
                 .then_some(())?;
-            index.push(&tenant, hash);
+            index.push(&group, hash);
             index.add_keys(usize::from(cursor.u16()?));
         }
         index.finish();
@@ -258,8 +258,8 @@ mod tests {
             wanted in key(),
         ) {
             let mut index = Index::default();
-            for ((tenant, hash), keys) in &firsts {
-                index.push(tenant, *hash);
+            for ((group, hash), keys) in &firsts {
+                index.push(group, *hash);
                 index.add_keys(*keys);
             }
             let blocks = 0..index.blocks();

@@ -3,7 +3,7 @@
 //! Invariant: the stream is strictly ascending. A source that is not ascending, or a key in two
 //! parts of a store, ends the stream with an error, since counts and keys would differ.
 //!
-//! The names of tenants are compared once for each source that has the tenant. Its keys are then
+//! The names of groups are compared once for each source that has the group. Its keys are then
 //! merged by their hashes.
 
 use std::cmp::Reverse;
@@ -61,8 +61,8 @@ impl Source {
         if self.at >= self.keys.ends[self.group].1 {
             self.group += 1;
         }
-        let tenant = &self.keys.ends[self.group].0;
-        Ok(Some((tenant, self.keys.hashes[self.at])))
+        let group = &self.keys.ends[self.group].0;
+        Ok(Some((group, self.keys.hashes[self.at])))
     }
 
     /// Loads the next blocks. Returns `false` at the end.
@@ -86,7 +86,7 @@ impl Source {
     }
 
     /// Consumes the current key. Returns the next hash if it is in the same decoded group, which
-    /// proves that the tenant is the same without comparing names.
+    /// proves that the group is the same without comparing names.
     fn advance(&mut self) -> Option<ItemHash> {
         self.at += 1;
         let (_, end) = self.keys.ends.get(self.group)?;
@@ -111,11 +111,11 @@ pub(crate) fn hash_of(number: u128) -> ItemHash {
 /// The keys of all sources, ascending, each once.
 pub(crate) struct MergeIter {
     sources: Vec<Source>,
-    /// The next tenant of each source that is neither exhausted nor in `hashes`.
-    tenants: BinaryHeap<Reverse<(GroupName, usize)>>,
-    /// The next hash of each source that has the present tenant.
+    /// The next group of each source that is neither exhausted nor in `hashes`.
+    groups: BinaryHeap<Reverse<(GroupName, usize)>>,
+    /// The next hash of each source that has the present group.
     hashes: BinaryHeap<Reverse<(u128, usize)>>,
-    tenant: Option<GroupName>,
+    group: Option<GroupName>,
     last: Option<u128>,
     /// Whether sources may share keys. A shared key appears in the stream once.
     may_share: bool,
@@ -133,45 +133,45 @@ impl MergeIter {
     }
 
     fn of(mut sources: Vec<Source>, may_share: bool) -> Result<Self, StoreError> {
-        let mut tenants = BinaryHeap::with_capacity(sources.len());
+        let mut groups = BinaryHeap::with_capacity(sources.len());
         for (at, source) in sources.iter_mut().enumerate() {
-            if let Some((tenant, _)) = source.peek()? {
-                tenants.push(Reverse((tenant.clone(), at)));
+            if let Some((group, _)) = source.peek()? {
+                groups.push(Reverse((group.clone(), at)));
             }
         }
         Ok(Self {
             hashes: BinaryHeap::with_capacity(sources.len()),
             sources,
-            tenants,
-            tenant: None,
+            groups,
+            group: None,
             last: None,
             may_share,
         })
     }
 
-    /// Replaces `hashes` by the next keys, which are of one tenant and at most [`KEYS_AT_ONCE`].
-    /// Returns the tenant, or `None` at the end.
+    /// Replaces `hashes` by the next keys, which are of one group and at most [`KEYS_AT_ONCE`].
+    /// Returns the group, or `None` at the end.
     pub(crate) fn next(
         &mut self,
         hashes: &mut Vec<ItemHash>,
     ) -> Result<Option<&GroupName>, StoreError> {
         hashes.clear();
-        // Loop, because a tenant's remaining keys may all be duplicates.
+        // Loop, because a group's remaining keys may all be duplicates.
         while hashes.is_empty() {
-            if self.hashes.is_empty() && !self.begin_tenant()? {
+            if self.hashes.is_empty() && !self.begin_group()? {
                 return Ok(None);
             }
             while hashes.len() < KEYS_AT_ONCE && self.step(hashes)? {}
         }
-        Ok(self.tenant.as_ref())
+        Ok(self.group.as_ref())
     }
 
-    /// Begins with the next tenant. Returns `false` if there is none.
-    fn begin_tenant(&mut self) -> Result<bool, StoreError> {
-        let Some(Reverse((tenant, first))) = self.tenants.pop() else {
+    /// Begins with the next group. Returns `false` if there is none.
+    fn begin_group(&mut self) -> Result<bool, StoreError> {
+        let Some(Reverse((group, first))) = self.groups.pop() else {
             return Ok(false);
         };
-        if self.tenant.as_ref() >= Some(&tenant) {
+        if self.group.as_ref() >= Some(&group) {
             return Err(self.sources[first].disorder());
         }
         let mut next = Some(first);
@@ -179,18 +179,18 @@ impl MergeIter {
             if let Some((_, hash)) = self.sources[at].peek()? {
                 self.hashes.push(Reverse((number(hash), at)));
             }
-            let is_same = |head: &Reverse<(GroupName, usize)>| head.0.0 == tenant;
-            next = if self.tenants.peek().is_some_and(is_same) {
-                self.tenants.pop().map(|Reverse((_, at))| at)
+            let is_same = |head: &Reverse<(GroupName, usize)>| head.0.0 == group;
+            next = if self.groups.peek().is_some_and(is_same) {
+                self.groups.pop().map(|Reverse((_, at))| at)
             } else {
                 None
             };
         }
-        (self.tenant, self.last) = (Some(tenant), None);
+        (self.group, self.last) = (Some(group), None);
         Ok(true)
     }
 
-    /// Takes the least key of the present tenant. Returns `false` if it has no more.
+    /// Takes the least key of the present group. Returns `false` if it has no more.
     fn step(&mut self, hashes: &mut Vec<ItemHash>) -> Result<bool, StoreError> {
         let Some(mut head) = self.hashes.peek_mut() else {
             return Ok(false);
@@ -208,12 +208,12 @@ impl MergeIter {
             return Ok(true);
         }
         match source.peek()? {
-            Some((tenant, next)) if Some(tenant) == self.tenant.as_ref() => {
+            Some((group, next)) if Some(group) == self.group.as_ref() => {
                 *head = Reverse((number(next), at));
             }
             other => {
-                let other = other.map(|(tenant, _)| Reverse((tenant.clone(), at)));
-                self.tenants.extend(other);
+                let other = other.map(|(group, _)| Reverse((group.clone(), at)));
+                self.groups.extend(other);
                 PeekMut::pop(head);
             }
         }
@@ -237,17 +237,17 @@ mod tests {
     type Keys = Vec<(GroupName, ItemHash)>;
 
     fn key(number: u32) -> (GroupName, ItemHash) {
-        let tenant = GroupName::new(&format!("t{}", number % 3)).expect("valid");
-        (tenant, ItemHash::of_id(&number.to_string()))
+        let group = GroupName::new(&format!("t{}", number % 3)).expect("valid");
+        (group, ItemHash::of_id(&number.to_string()))
     }
 
     fn source(keys: &[u32]) -> Source {
-        let (tenants, hashes): (Vec<_>, Vec<_>) = keys.iter().map(|number| key(*number)).unzip();
-        let mut names: Vec<GroupName> = tenants.clone();
+        let (groups, hashes): (Vec<_>, Vec<_>) = keys.iter().map(|number| key(*number)).unzip();
+        let mut names: Vec<GroupName> = groups.clone();
         names.sort();
         names.dedup();
-        let keys = tenants.iter().zip(&hashes).map(|(tenant, hash)| {
-            let at = names.binary_search(tenant).expect("there");
+        let keys = groups.iter().zip(&hashes).map(|(group, hash)| {
+            let at = names.binary_search(group).expect("there");
             Key::new(TenantNumber(at as u32), hash)
         });
         Source::memory(sort_keys(&names, &keys.collect::<Vec<_>>()))
@@ -255,8 +255,8 @@ mod tests {
 
     fn drain(mut merged: MergeIter) -> Result<Keys, StoreError> {
         let (mut keys, mut hashes) = (Vec::new(), Vec::new());
-        while let Some(tenant) = merged.next(&mut hashes)? {
-            keys.extend(hashes.iter().map(|hash| (tenant.clone(), *hash)));
+        while let Some(group) = merged.next(&mut hashes)? {
+            keys.extend(hashes.iter().map(|hash| (group.clone(), *hash)));
         }
         Ok(keys)
     }
@@ -267,8 +267,8 @@ mod tests {
         let writer = RunWriter::create(Arc::new(SimFiles::new()), 1, RunFilter::new(0));
         let mut writer = writer.expect("created");
         let expected: BTreeSet<_> = (0..5_500).map(key).collect();
-        for (tenant, hash) in &expected {
-            writer.push(tenant, &[*hash]).expect("written");
+        for (group, hash) in &expected {
+            writer.push(group, &[*hash]).expect("written");
         }
         let run = writer.finish().expect("written");
         assert_eq!(run.blocks(), BLOCKS_AHEAD + 1);

@@ -49,19 +49,19 @@ impl NameHeads {
         }
     }
 
-    /// Narrows each search to the first of `names` that is greater than its tenant. `names` must be
+    /// Narrows each search to the first of `names` that is greater than its group. `names` must be
     /// the names that the heads were built from.
     pub(crate) fn search(&self, names: &[GroupName], searches: &mut [Search<'_>]) {
         debug_assert_eq!(names.len(), self.heads.len());
         for search in &mut *searches {
-            search.head = head(search.tenant.as_str(), self.prefix.len());
+            search.head = head(search.group.as_str(), self.prefix.len());
             search.range = 0..self.sample.len();
         }
         narrow(searches, &self.sample, |head, search| *head <= search.head);
         for search in &mut *searches {
             let first = search.range.end * SAMPLE_STEP;
             let end = names.len().min(first + SAMPLE_STEP - 1);
-            search.range = match search.tenant.as_str().as_bytes() {
+            search.range = match search.group.as_str().as_bytes() {
                 bytes if bytes.starts_with(&self.prefix) => first..end,
                 bytes if *bytes < *self.prefix => 0..0,
                 _ => names.len()..names.len(),
@@ -75,11 +75,11 @@ impl NameHeads {
         // Prefetch the names, so that their cache misses overlap.
         std::hint::black_box(last_names.map(|name| name.as_str().len()).sum::<usize>());
         for search in &mut *searches {
-            if search.tenant.as_str().as_bytes().starts_with(&self.prefix) {
+            if search.group.as_str().as_bytes().starts_with(&self.prefix) {
                 search.range.start = self.first_alike(search.range.end, search.head);
             }
         }
-        narrow(searches, names, |name, search| name <= search.tenant);
+        narrow(searches, names, |name, search| name <= search.group);
     }
 
     /// The first position before `end` that has the head `wanted`, or `end`. No head before `end`
@@ -128,7 +128,7 @@ pub(crate) mod tests {
                 Vec::from_iter(wanted.map(|name| Search::new(name, ItemHash([0; _]))));
             heads.search(&names, &mut searches);
             for search in searches {
-                let expected = names.partition_point(|name| name <= search.tenant);
+                let expected = names.partition_point(|name| name <= search.group);
                 prop_assert_eq!(search.range, expected..expected);
             }
         }

@@ -15,7 +15,7 @@ use headcount_model::{GroupName, ItemHash};
 
 /// The search for one key.
 pub(crate) struct Search<'t> {
-    pub(crate) tenant: &'t GroupName,
+    pub(crate) group: &'t GroupName,
     /// The [head](super::name_heads) of its name.
     pub(crate) head: u64,
     /// The [`number`] of its hash.
@@ -25,9 +25,9 @@ pub(crate) struct Search<'t> {
 }
 
 impl<'t> Search<'t> {
-    pub(crate) fn new(tenant: &'t GroupName, hash: ItemHash) -> Self {
+    pub(crate) fn new(group: &'t GroupName, hash: ItemHash) -> Self {
         Self {
-            tenant,
+            group,
             head: 0,
             hash: number(hash),
             range: 0..0,

@@ -41,7 +41,7 @@ pub(crate) struct RunWriter {
     synced: u64,
     index: Index,
     /// The last tenant of the block before.
-    last_tenant: Option<GroupName>,
+    last_group: Option<GroupName>,
     /// The hash of the last key, as a number.
     last_hash: u128,
     filter: Arc<RunFilter>,
@@ -84,7 +84,7 @@ impl RunWriter {
             written: 0,
             synced: 0,
             index: Index::default(),
-            last_tenant: None,
+            last_group: None,
             last_hash: 0,
             filter,
             filtered,
@@ -109,7 +109,7 @@ impl RunWriter {
         }
         while let Some(first) = hashes.first() {
             if self.block.is_empty() {
-                let (name, hash) = between(self.last_tenant.as_ref(), group, *first);
+                let (name, hash) = between(self.last_group.as_ref(), group, *first);
                 self.index.push(&name, hash);
             }
             let taken = self.block.push(group, hashes);
@@ -137,7 +137,7 @@ impl RunWriter {
         let Some(mut last) = numbers.next() else {
             return Ok(());
         };
-        let before = self.block.last_group().or(self.last_tenant.as_ref());
+        let before = self.block.last_group().or(self.last_group.as_ref());
         let ascends = (before, self.last_hash) < (Some(group), last)
             && numbers.all(|next| std::mem::replace(&mut last, next) < next);
         self.last_hash = last;
@@ -314,7 +314,7 @@ impl RunWriter {
 
     fn end_block(&mut self) -> Result<(), StoreError> {
         let number = self.index.blocks().saturating_sub(1);
-        self.last_tenant = self.block.finish(self.number, number, &mut self.buffer);
+        self.last_group = self.block.finish(self.number, number, &mut self.buffer);
         self.flush_if_full()
     }
 

@@ -232,13 +232,13 @@ impl<'m> Merge<'m> {
         let mut merged = MergeIter::new(inputs.iter().cloned().map(Source::run).collect())?;
         let mut hashes = Vec::with_capacity(KEYS_AT_ONCE);
         let (mut unlooked, mut dropped) = (0, 0);
-        while let Some(tenant) = merged.next(&mut hashes)? {
-            if self.reopens(tenant) {
+        while let Some(group) = merged.next(&mut hashes)? {
+            if self.reopens(group) {
                 self.marks += hashes.len() as u64;
-            } else if self.erased.hides(tenant) {
+            } else if self.erased.hides(group) {
                 dropped += hashes.len() as u64;
             } else {
-                output.push(tenant, &hashes)?;
+                output.push(group, &hashes)?;
             }
             unlooked += hashes.len();
             if unlooked >= KEYS_BETWEEN_LOOKS {

@@ -224,8 +224,8 @@ fn write_run(shared: &Shared, flush: &Flush, number: u64) -> Result<Option<Run>,
     }
     let filter = shared.filters.make(count as u64);
     let mut writer = RunWriter::create(Arc::clone(&shared.files), number, filter)?;
-    for (tenant, hashes) in kept() {
-        writer.push(tenant, hashes)?;
+    for (group, hashes) in kept() {
+        writer.push(group, hashes)?;
     }
     writer.assert_keys(count as u64)?;
     drop(keys);

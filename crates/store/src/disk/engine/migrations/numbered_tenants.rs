@@ -150,9 +150,9 @@ fn convert(
 ) -> Result<(), StoreError> {
     let files = &*shared.files;
     let mut push = |names: &mut Names<'_>, number: TenantNumber, hashes: &[ItemHash]| {
-        let tenant = names.get(number)?;
-        let tenant = tenant.ok_or_else(|| damaged(files, "a key has no tenant"))?;
-        ingest.push_absent(shared, tenant, hashes)
+        let group = names.get(number)?;
+        let group = group.ok_or_else(|| damaged(files, "a key has no tenant"))?;
+        ingest.push_absent(shared, group, hashes)
     };
     for entry in &former.runs {
         let mut names = Names::open(files, former, store)?;
@@ -197,9 +197,9 @@ fn write_run(
     let filter = shared.filters.make(ingest.keys_max());
     let mut writer = RunWriter::create(Arc::clone(&shared.files), number, filter)?;
     let mut hashes = Vec::with_capacity(KEYS_AT_ONCE);
-    while let Some(tenant) = keys.next(&mut hashes)? {
-        writer.push(tenant, &hashes)?;
-        committed.add_ingested(tenant, hashes.len() as u64);
+    while let Some(group) = keys.next(&mut hashes)? {
+        writer.push(group, &hashes)?;
+        committed.add_ingested(group, hashes.len() as u64);
     }
     Ok((writer.finish()?, committed))
 }

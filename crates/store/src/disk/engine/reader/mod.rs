@@ -391,22 +391,22 @@ impl DiskReader {
             let memtable = current.memtable.read();
             let has_older = current.frozen.is_some() || !current.runs.is_empty();
             let mut older = has_older.then(|| self.shared.count_cache.lock());
-            for (at, tenant) in tenants.enumerate() {
-                let tenant: &GroupName = tenant.borrow();
+            for (at, group) in tenants.enumerate() {
+                let group: &GroupName = group.borrow();
                 let mut counts = self.shared.partitioning.zeros();
-                if committed.erased().hides(tenant) {
+                if committed.erased().hides(group) {
                     all.push(counts);
                     continue;
                 }
                 match older
                     .as_mut()
-                    .map(|older| older.get(current.generation, tenant))
+                    .map(|older| older.get(current.generation, group))
                 {
                     Some(Some(older)) => add_up(&mut counts, older),
-                    Some(None) => unknown.push((at, tenant.clone())),
+                    Some(None) => unknown.push((at, group.clone())),
                     None => {}
                 }
-                memtable.tenants.add_to(&mut counts, tenant.as_str());
+                memtable.tenants.add_to(&mut counts, group.as_str());
                 all.push(counts);
             }
         }
@@ -417,13 +417,13 @@ impl DiskReader {
         drop(current);
         self.read_older(version, move |shared, version| {
             if unknown.len() > 1 {
-                version.request_blocks(unknown.iter().map(|(_, tenant)| tenant))?;
+                version.request_blocks(unknown.iter().map(|(_, group)| group))?;
             }
-            for (at, tenant) in unknown {
-                let older = version.older_counts(&tenant, shared.partitioning)?;
+            for (at, group) in unknown {
+                let older = version.older_counts(&group, shared.partitioning)?;
                 add_up(&mut all[at], &older);
                 let mut known = shared.count_cache.lock();
-                known.put(version.generation, &tenant, &older);
+                known.put(version.generation, &group, &older);
             }
             Ok(all)
         })
@@ -467,8 +467,8 @@ impl Version {
     ) -> Result<(), StoreError> {
         let mut bytes = Vec::new();
         for run in &self.runs {
-            for tenant in tenants.clone() {
-                if let Some(block) = run.index.block_of(tenant, &ItemHash([0; _])) {
+            for group in tenants.clone() {
+                if let Some(block) = run.index.block_of(group, &ItemHash([0; _])) {
                     run.read_cached_block(block, &mut bytes)?;
                 }
             }
@@ -506,9 +506,9 @@ impl SnapshotKeys {
         let Some(merged) = &mut self.merged else {
             return Ok(None);
         };
-        let tenant = merged.next(&mut self.hashes)?;
-        Ok(tenant.map(|tenant| TenantItems {
-            tenant: tenant.clone(),
+        let group = merged.next(&mut self.hashes)?;
+        Ok(group.map(|group| TenantItems {
+            tenant: group.clone(),
             hashes: ItemHashes::from_slice(&self.hashes),
         }))
     }

@@ -195,17 +195,17 @@ impl DiskStore {
         loop {
             buffer.clear();
             while buffer.keys.len() < KEYS_AT_ONCE
-                && let Some(tenant) = stream.next(&mut hashes)?
+                && let Some(group) = stream.next(&mut hashes)?
             {
-                buffer.push(tenant, &hashes);
+                buffer.push(group, &hashes);
             }
             if buffer.keys.is_empty() {
                 break;
             }
             self.keep_absent(&mut buffer)?;
-            for (tenant, hashes) in buffer.groups() {
+            for (group, hashes) in buffer.groups() {
                 // Erasure marks sort first, so the erased tenants are known by now.
-                if committed.erased().hides(tenant) {
+                if committed.erased().hides(group) {
                     continue;
                 }
                 let writer = match &mut run {
@@ -216,8 +216,8 @@ impl DiskStore {
                         run.insert(RunWriter::create_with(files, number, filter)?)
                     }
                 };
-                writer.push(tenant, &hashes)?;
-                committed.add_ingested(tenant, hashes.len() as u64);
+                writer.push(group, &hashes)?;
+                committed.add_ingested(group, hashes.len() as u64);
             }
         }
         self.write_rows(ingest, run, number, committed.erased())

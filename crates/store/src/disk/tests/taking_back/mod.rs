@@ -75,8 +75,8 @@ impl Change {
             Void(at, ids) => (at, ids, Some(tenant(*at).voids())),
         };
         let names = other.into_iter().chain([GroupName::from(tenant(*at))]);
-        Vec::from_iter(names.map(|tenant| TenantItems {
-            tenant,
+        Vec::from_iter(names.map(|group| TenantItems {
+            tenant: group,
             hashes: ids.clone().map(hash).collect(),
         }))
     }

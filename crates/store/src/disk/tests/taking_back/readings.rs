@@ -98,8 +98,8 @@ fn groups(posts: &[Post]) -> Vec<TenantItems> {
         for id in ids.clone() {
             let text = has_id.then(|| id.to_string());
             let group = GroupName::of_reading(tenant(*at).tenant(), &version, text.as_deref());
-            groups.extend([group.ids(), group].map(|tenant| TenantItems {
-                tenant,
+            groups.extend([group.ids(), group].map(|group| TenantItems {
+                tenant: group,
                 hashes: [hash(id)].into(),
             }));
         }
