@@ -142,13 +142,7 @@ pub async fn run(
         tenants: Tenants::new(options.tenants, options.zipf),
         options: options.clone(),
     };
-    let window = Window {
-        warmup: options.warmup_s,
-        length: match options.requests {
-            Some(requests) => Length::Requests(requests),
-            None => Length::Time(options.duration_s),
-        },
-    };
+    let window = window_of(options);
     let running = tokio::task::spawn_blocking(move || engine::run(&node_url, recipe, window));
     let run = running.await;
     let run = run.map_err(|error| BenchError::Thread(error.to_string()))??;
@@ -174,6 +168,17 @@ pub async fn run(
     output.write_all(text.as_bytes())?;
     output.flush()?;
     checked.map_or(Ok(()), check::Checked::verdict)
+}
+
+/// The warm-up and the length of a run.
+fn window_of(options: &BenchOptions) -> Window {
+    Window {
+        warmup: options.warmup_s,
+        length: match options.requests {
+            Some(requests) => Length::Requests(requests),
+            None => Length::Time(options.duration_s),
+        },
+    }
 }
 
 /// The line of a request's head that has the API key, if there is one.

@@ -99,7 +99,7 @@ fn read_lines(
                 // Concatenated files may have no line end between their objects.
                 rows.lines -= u64::from(text.has_more()?);
             } else {
-                drop(text.skip_until(b'\n')?);
+                text.skip_until(b'\n')?;
             }
             continue;
         }
