@@ -20,7 +20,9 @@ use headcount_runtime::clock::now_ms;
 pub async fn publish_barrier(options: AmqpOptions) -> Result<BatchId, OperatorError> {
     let id = BatchId {
         partition: Partition(0),
-        epoch: Epoch(u128::from_be_bytes(generation_queue::draw()?.0)),
+        epoch: Epoch(u128::from_be_bytes(
+            generation_queue::random_generation()?.0,
+        )),
         sequence: 1,
     };
     let bytes = wire::encode(&Batch::new(id, now_ms(), Vec::new()));

@@ -178,8 +178,8 @@ async fn remake(
     broker.mark(&lost).await?;
     for queue in queues {
         if let Err(error) = broker.delete_queue(queue).await {
-            let by_hand = by_hand(&broker.options, queue);
-            return Err(OperatorError::Broker(format!("{error}\n{by_hand}")));
+            let advice = manual_delete_advice(&broker.options, queue);
+            return Err(OperatorError::Broker(format!("{error}\n{advice}")));
         }
     }
     // Declare the marker again: the counter may have handled the first one while the old queue
@@ -193,7 +193,7 @@ async fn remake(
 
 /// Returns instructions for deleting a queue with `rabbitmqctl`, which has no timeout, after
 /// deleting it over AMQP has failed.
-fn by_hand(options: &AmqpOptions, queue: &str) -> String {
+fn manual_delete_advice(options: &AmqpOptions, queue: &str) -> String {
     let vhost = options.vhost();
     format!(
         "The loss is marked for the counter, but the broker did not delete the queue. On a running \

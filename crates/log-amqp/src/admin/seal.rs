@@ -12,15 +12,16 @@ use super::operator::{OperatorError, connect};
 use crate::discovery::presence::{LISTEN_INTERVALS, Presence};
 use crate::identity::sealing::{OwnMarkers, Sealing, inspect, seal};
 use crate::options::AmqpOptions;
-use crate::peers::announcement::LIVES_FOR;
+use crate::peers::announcement::LIVENESS_TIMEOUT;
 use crate::peers::{Announcement, Nodes, Role};
 
 /// How long to wait for all nodes to confirm the seal.
 const HEARD_BY_ALL_MAX: Duration = Duration::from_secs(15);
 
 /// The error text for a cluster that is sealed with a different secret.
-const LOST: &str = "the cluster is sealed with another secret than the one in cluster-secret-file. \
-     If that secret is lost, seal the cluster again with --replace";
+const WRONG_SECRET: &str = "\
+    the cluster is sealed with another secret than the one in cluster-secret-file. If that secret \
+    is lost, seal the cluster again with --replace";
 
 /// The operator's overrides for sealing.
 #[derive(Debug, Clone, Default)]
@@ -53,13 +54,19 @@ pub async fn seal_cluster(
     // `--replace` skips this check: while the seal has another secret, no node can run with the new
     // one.
     if let Some(why) = why_not(&heard, Instant::now()).filter(|_| !by.replace) {
-        let is_of_another = inspect(&mut broker).await? == Sealing::ByAnother;
-        let why = if is_of_another { LOST.to_owned() } else { why };
+        let sealed_with_other_secret = inspect(&mut broker).await? == Sealing::OtherSecret;
+        let why = if sealed_with_other_secret {
+            WRONG_SECRET.to_owned()
+        } else {
+            why
+        };
         return Err(OperatorError::Refused(why));
     }
     broker.lock().await?;
     let sealed = match inspect(&mut broker).await {
-        Ok(Sealing::ByAnother) if !by.replace => Err(OperatorError::Refused(LOST.to_owned())),
+        Ok(Sealing::OtherSecret) if !by.replace => {
+            Err(OperatorError::Refused(WRONG_SECRET.to_owned()))
+        }
         Ok(_) => {
             let own = OwnMarkers::of(&options);
             let sealed = seal(&mut broker, &own.accepted).await;
@@ -69,14 +76,14 @@ pub async fn seal_cluster(
     };
     broker.unlock().await?;
     sealed?;
-    let unheard = tell(&options, life, &heard).await;
+    let unheard = announce_seal(&options, life, &heard).await;
     link.close().await;
     Ok((names(&heard, |_| true).into_iter().collect(), unheard))
 }
 
 /// Announces the seal until all `nodes` confirm it, because nodes check the markers only
 /// periodically. Returns the names of the nodes that did not confirm in time.
-async fn tell(options: &AmqpOptions, life: u64, nodes: &Nodes) -> Vec<String> {
+async fn announce_seal(options: &AmqpOptions, life: u64, nodes: &Nodes) -> Vec<String> {
     let own = move || Announcement {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         role: Role::Other,
@@ -108,7 +115,7 @@ fn names(nodes: &Nodes, is_wanted: impl Fn(&Announcement) -> bool) -> BTreeSet<S
 fn why_not(nodes: &Nodes, now: Instant) -> Option<String> {
     let alive = nodes
         .values()
-        .filter(|sighting| now.duration_since(sighting.seen_at) < LIVES_FOR);
+        .filter(|sighting| now.duration_since(sighting.seen_at) < LIVENESS_TIMEOUT);
     let alive: Vec<_> = alive.map(|sighting| &sighting.announcement).collect();
     if alive.is_empty() {
         return Some("no node announces itself: start the cluster first".to_owned());
@@ -154,7 +161,7 @@ mod tests {
         assert!(why_not(&[]).is_some_and(|why| why.contains("no node")));
         assert!(why_not(&[true, false]).is_some_and(|why| why.contains("c1 at")));
         assert_eq!(why_not(&[true, true]), None);
-        let later = Instant::now() + LIVES_FOR;
+        let later = Instant::now() + LIVENESS_TIMEOUT;
         assert!(super::why_not(&nodes(&[false]), later).is_some());
     }
 }

@@ -52,7 +52,7 @@ pub(super) async fn within<T>(
 }
 
 /// Wraps a socket error the same way lapin does.
-pub(super) fn of_socket(error: io::Error) -> BrokerError {
+pub(super) fn socket_error(error: io::Error) -> BrokerError {
     lapin::Error::from(error).into()
 }
 
@@ -64,7 +64,7 @@ async fn race(
 ) -> Result<(SocketAddr, TcpStream), BrokerError> {
     let attempt = |address: SocketAddr| {
         within(limit, async move {
-            let stream = TcpStream::connect(address).await.map_err(of_socket)?;
+            let stream = TcpStream::connect(address).await.map_err(socket_error)?;
             Ok((address, stream))
         })
     };
@@ -129,8 +129,8 @@ mod tests {
     }
 
     async fn handshake(mut stream: TcpStream) -> Result<SocketAddr, BrokerError> {
-        match stream.read_u8().await.map_err(of_socket)? {
-            b'+' => stream.peer_addr().map_err(of_socket),
+        match stream.read_u8().await.map_err(socket_error)? {
+            b'+' => stream.peer_addr().map_err(socket_error),
             _ => Err(BrokerError::undone("wrong password")),
         }
     }

@@ -62,7 +62,7 @@ pub(crate) async fn timed_on<T>(
 ) -> Result<T, BrokerError> {
     timed(operation)
         .await
-        .map_err(|error| error.of_queue(queue))
+        .map_err(|error| error.with_queue(queue))
 }
 
 /// Opens a channel in confirm mode.
@@ -169,7 +169,7 @@ impl Dialer {
     }
 
     /// Resets the backoff and clears the recorded error, once a connection has proved usable.
-    pub(crate) fn worked(&mut self) {
+    pub(crate) fn reset_backoff(&mut self) {
         self.failures = 0;
         self.failure_log.reset();
         self.clear_error();
@@ -208,7 +208,7 @@ impl Dialer {
     pub(crate) fn set_error(&self, error: &BrokerError) {
         let (health, text) = (&self.options.health, error.to_string());
         match error {
-            BrokerError::QueueTimeout { .. } => health.note_of_queue(&self.purpose, text),
+            BrokerError::QueueTimeout { .. } => health.note_queue_timeout(&self.purpose, text),
             _ => health.note(&self.purpose, text),
         }
     }

@@ -50,7 +50,7 @@ impl BrokerError {
 
     /// Adds the queue's name to a timeout, where there is no reply from the broker to name the
     /// queue.
-    pub(crate) fn of_queue(self, queue: &str) -> Self {
+    pub(crate) fn with_queue(self, queue: &str) -> Self {
         match self {
             Self::Timeout(limit) => Self::QueueTimeout {
                 queue: queue.to_owned(),
@@ -105,7 +105,7 @@ impl BrokerError {
     }
 
     /// Whether the broker reports that the object exists but is temporarily unavailable.
-    pub(crate) fn is_out_of_reach(&self) -> bool {
+    pub(crate) fn is_unavailable(&self) -> bool {
         self.is(AMQPSoftError::NOTFOUND) && self.missing().is_none()
     }
 
@@ -113,18 +113,18 @@ impl BrokerError {
     /// properties or the broker cannot create it. Hitting a virtual host's limit ("cannot declare
     /// queue 'q': queue limit in vhost '/' (3) is reached") has the same reply code but is
     /// excluded, because an operator can raise the limit.
-    pub(crate) fn is_of_other_arguments(&self) -> bool {
+    pub(crate) fn is_declaration_conflict(&self) -> bool {
         // RabbitMQ truncates long texts, so the end may be missing.
-        let is_of_a_limit = |text: &str| {
+        let is_vhost_limit = |text: &str| {
             text.starts_with(CAN_NOT_DECLARE)
                 || (text.contains(" limit ") && text.ends_with("is reached"))
         };
         let text = self.text_of(AMQPSoftError::PRECONDITIONFAILED);
-        text.is_some_and(|text| !is_of_a_limit(text))
+        text.is_some_and(|text| !is_vhost_limit(text))
     }
 
-    /// Explains a [declaration conflict](Self::is_of_other_arguments) to the operator.
-    pub(crate) fn against_settings(&self) -> String {
+    /// Explains a [declaration conflict](Self::is_declaration_conflict) to the operator.
+    pub(crate) fn explain_conflict(&self) -> String {
         format!(
             "queues or exchanges on the broker do not match the settings; check --queue-type, \
              --partitions and --prefix: {self}"
@@ -164,8 +164,8 @@ mod tests {
         refusal(code, text).missing()
     }
 
-    fn is_out_of_reach(code: u16, text: &str) -> bool {
-        refusal(code, text).is_out_of_reach()
+    fn is_unavailable(code: u16, text: &str) -> bool {
+        refusal(code, text).is_unavailable()
     }
 
     /// The reply texts come from RabbitMQ 3.10 to 4.
@@ -191,7 +191,7 @@ mod tests {
             "",
         ] {
             assert_eq!(missing(404, passing), None, "{passing}");
-            assert!(is_out_of_reach(404, passing), "{passing}");
+            assert!(is_unavailable(404, passing), "{passing}");
         }
         // A name may contain the text of another reply.
         let named = "NOT_FOUND - no queue 'is down or inaccessible due to timeout' in vhost '/'";
@@ -202,7 +202,7 @@ mod tests {
             (406, queue),
             (320, "vhost is down"),
         ] {
-            assert!(!is_out_of_reach(code, text), "{text}");
+            assert!(!is_unavailable(code, text), "{text}");
         }
         assert_eq!(missing(406, queue), None);
         assert_eq!(BrokerError::Timeout(OPERATION_TIMEOUT).missing(), None);
@@ -210,12 +210,12 @@ mod tests {
 
     #[test]
     fn a_limit_is_told_from_other_arguments() {
-        let is_of_other_arguments = |text| refusal(406, text).is_of_other_arguments();
-        assert!(!is_of_other_arguments(
+        let is_declaration_conflict = |text| refusal(406, text).is_declaration_conflict();
+        assert!(!is_declaration_conflict(
             "PRECONDITION_FAILED - cannot declare queue 'q': queue limit in vhost '/' (3) is \
              reached"
         ));
-        assert!(is_of_other_arguments(
+        assert!(is_declaration_conflict(
             "PRECONDITION_FAILED - inequivalent arg 'x-queue-type' for queue 'limit is reached' in \
              vhost '/': received 'classic' but current is 'quorum'"
         ));

@@ -77,7 +77,7 @@ impl FailureLog {
 /// Whether the error suggests that a quorum queue has lost its members: an internal error, "not
 /// found" for a queue that the broker knows, or a timeout.
 fn may_lack_members(error: &BrokerError) -> bool {
-    error.is(AMQPHardError::INTERNALERROR) || error.is_out_of_reach() || error.is_timeout()
+    error.is(AMQPHardError::INTERNALERROR) || error.is_unavailable() || error.is_timeout()
 }
 
 /// Returns repair instructions for the unavailable queues of `counters`.

@@ -125,13 +125,13 @@ impl AmqpOptions {
 
 /// The arguments of an item queue: it drops nothing and has one active consumer.
 pub(super) fn queue_arguments(queue_type: QueueType) -> FieldTable {
-    let mut arguments = lasting_arguments(queue_type);
+    let mut arguments = lossless_arguments(queue_type);
     arguments.insert("x-single-active-consumer".into(), AMQPValue::Boolean(true));
     arguments
 }
 
 /// The arguments of a queue that never drops a message, however often the message is requeued.
-pub(crate) fn lasting_arguments(queue_type: QueueType) -> FieldTable {
+pub(crate) fn lossless_arguments(queue_type: QueueType) -> FieldTable {
     let mut arguments = FieldTable::default();
     let mut insert = |name: &str, value| {
         arguments.insert(name.into(), value);
@@ -178,7 +178,7 @@ mod tests {
         for queue_type in [QueueType::Quorum, QueueType::Classic] {
             let mut expected = queue_arguments(queue_type).inner().clone();
             expected.remove("x-single-active-consumer");
-            assert_eq!(*lasting_arguments(queue_type).inner(), expected);
+            assert_eq!(*lossless_arguments(queue_type).inner(), expected);
         }
     }
 

@@ -57,7 +57,7 @@ impl Broker {
     }
 
     /// Returns another handle to the same connection, with a separate channel.
-    pub(crate) fn again(&self) -> Self {
+    pub(crate) fn with_own_channel(&self) -> Self {
         Self {
             names: self.names.clone(),
             options: Arc::clone(&self.options),
@@ -302,12 +302,12 @@ impl Broker {
 
     /// Acquires the lock that serializes declaring and removing queues.
     pub(crate) async fn lock(&mut self) -> Result<(), BrokerError> {
-        self.lock_by(self.names.founding_lock()).await
+        self.lock_named(self.names.founding_lock()).await
     }
 
     /// Acquires the lock `name`. A lock is an exclusive queue, so the broker releases it when the
     /// holder's connection closes.
-    pub(crate) async fn lock_by(&mut self, name: String) -> Result<(), BrokerError> {
+    pub(crate) async fn lock_named(&mut self, name: String) -> Result<(), BrokerError> {
         let locked = async {
             while !self.try_lock(&name).await? {
                 tokio::time::sleep(LOCK_INTERVAL).await;
@@ -330,11 +330,11 @@ impl Broker {
 
     /// Releases the lock acquired by [`Self::lock`].
     pub(crate) async fn unlock(&mut self) -> Result<(), BrokerError> {
-        self.unlock_by(self.names.founding_lock()).await
+        self.unlock_named(self.names.founding_lock()).await
     }
 
     /// Releases the lock of this name.
-    pub(crate) async fn unlock_by(&mut self, name: String) -> Result<(), BrokerError> {
+    pub(crate) async fn unlock_named(&mut self, name: String) -> Result<(), BrokerError> {
         self.delete_queue(&name).await.map(|_| ())
     }
 }

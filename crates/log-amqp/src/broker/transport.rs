@@ -32,7 +32,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, lookup_host};
 use tokio_rustls::TlsConnector;
 
-use super::addresses::{of_socket, reach, within};
+use super::addresses::{reach, socket_error, within};
 use super::error::BrokerError;
 use super::read_window::ReadWindow;
 
@@ -52,9 +52,9 @@ pub(super) fn open(
         AMQPScheme::AMQPS => tls_config(authorities.unwrap_or_default()).map(Some),
     };
     Box::pin(async move {
-        let tls = tls.map_err(of_socket)?;
+        let tls = tls.map_err(socket_error)?;
         let name = (host(&uri).to_owned(), uri.authority.port);
-        let found = within(limit, lookup_host(name).map_err(of_socket)).await?;
+        let found = within(limit, lookup_host(name).map_err(socket_error)).await?;
         let handshake = move |stream| {
             let window = Arc::clone(&window);
             let socket = Windowed { stream, window };
@@ -79,7 +79,7 @@ async fn open_over(
         Sockets(Tokio::current()),
     ));
     // lapin would ask for a second socket only to recover a connection, which is turned off.
-    socket.stream.set_nodelay(true).map_err(of_socket)?;
+    socket.stream.set_nodelay(true).map_err(socket_error)?;
     let stream = Mutex::new(Some(socket));
     let connect = async move |uri: AMQPUri, _| {
         let stream = stream.lock().take();

@@ -30,7 +30,7 @@ const BATCHES_BYTES_MAX: usize = 8 * 1024 * 1024;
 const OUTBOX_ITEMS_MAX: usize = 256;
 
 /// The action to take when the counter acknowledges a delivery.
-enum Returned {
+enum PendingAck {
     /// Acknowledge to the broker the last batch of each partition.
     Batches {
         last: BTreeMap<Partition, Acker>,
@@ -48,7 +48,7 @@ pub struct AmqpDeliveries {
     last: DeliveryTag,
     delay: CommitDelay,
     /// The deliveries that the counter has received but not acknowledged, in tag order.
-    returned: VecDeque<(DeliveryTag, Returned)>,
+    pending: VecDeque<(DeliveryTag, PendingAck)>,
     /// Bounded by the prefetch: there is at most one entry per unacknowledged delivery.
     acks: mpsc::UnboundedSender<Acker>,
     status: watch::Receiver<ConsumerStatus>,
@@ -81,10 +81,10 @@ impl AmqpDeliveries {
             // The counter has stopped consuming.
             Ended::Done
         });
-        let (flow, flowing) = watch::channel(Flow::default());
+        let (flow, flow_receiver) = watch::channel(Flow::default());
         let outbox = Outbox::new(sender, options.prefetch);
         let session = ConsumerSession::new(options, name, store_status, nodes, outbox, status);
-        let running = session::run(session, flowing, acknowledging);
+        let running = session::run(session, flow_receiver, acknowledging);
         supervisor.spawn(Task::Session, async {
             running.await;
             // The counter has stopped consuming, or has been sent a fatal error.
@@ -96,7 +96,7 @@ impl AmqpDeliveries {
             waiting: VecDeque::new(),
             last: DeliveryTag::default(),
             delay,
-            returned: VecDeque::new(),
+            pending: VecDeque::new(),
             acks,
             status: watching,
         }
@@ -119,26 +119,26 @@ impl AmqpDeliveries {
 
     /// The next delivery from the waiting entries, if there is one.
     fn take_waiting(&mut self) -> Option<Result<Delivery, DeliveryError>> {
-        let (delivered, returned) = match self.waiting.pop_front()? {
+        let (delivered, pending) = match self.waiting.pop_front()? {
             SessionItem::Failed(error) => {
                 // The failure stays, so that the next call returns it again.
                 self.waiting.push_front(SessionItem::Failed(error.clone()));
                 return Some(Err(error));
             }
-            SessionItem::Event { event, remembered } => (event, Returned::Event(remembered)),
+            SessionItem::Event { event, remembered } => (event, PendingAck::Event(remembered)),
             first @ SessionItem::Batch { .. } => {
                 self.waiting.push_front(first);
                 let (batches, last) = self.take_batches();
                 let count = batches.len();
                 (
                     Delivered::Batches(batches),
-                    Returned::Batches { last, count },
+                    PendingAck::Batches { last, count },
                 )
             }
         };
         self.last = self.last.next();
         let tag = self.last;
-        self.returned.push_back((tag, returned));
+        self.pending.push_back((tag, pending));
         Some(Ok(Delivery { tag, delivered }))
     }
 
@@ -185,21 +185,21 @@ impl Deliveries for AmqpDeliveries {
     }
 
     fn commit_delay_max(&self) -> Duration {
-        let batches = self.returned.iter().map(|(_, returned)| match returned {
-            Returned::Batches { count, .. } => *count,
-            Returned::Event(_) => 0,
+        let batches = self.pending.iter().map(|(_, pending)| match pending {
+            PendingAck::Batches { count, .. } => *count,
+            PendingAck::Event(_) => 0,
         });
         self.delay.with_unacknowledged(batches.sum())
     }
 
     async fn acknowledge(&mut self, up_to: DeliveryTag) {
-        let covered = self.returned.partition_point(|(tag, _)| *tag <= up_to);
+        let covered = self.pending.partition_point(|(tag, _)| *tag <= up_to);
         // An acknowledgement to the broker covers all earlier deliveries of the same channel.
         let mut last = BTreeMap::new();
-        for (_, returned) in self.returned.drain(..covered) {
-            match returned {
-                Returned::Batches { last: ackers, .. } => last.extend(ackers),
-                Returned::Event(remembered) => {
+        for (_, pending) in self.pending.drain(..covered) {
+            match pending {
+                PendingAck::Batches { last: ackers, .. } => last.extend(ackers),
+                PendingAck::Event(remembered) => {
                     let _ = remembered.send(());
                 }
             }
@@ -218,7 +218,7 @@ impl Deliveries for AmqpDeliveries {
         });
         self.waiting
             .retain(|item| matches!(item, SessionItem::Failed(_)));
-        self.returned.clear();
+        self.pending.clear();
         false
     }
 
@@ -232,7 +232,7 @@ impl Deliveries for AmqpDeliveries {
         self.inbox.close();
         while self.inbox.try_recv().is_ok() {}
         self.waiting.clear();
-        self.returned.clear();
+        self.pending.clear();
         (self.acks, _) = mpsc::unbounded_channel();
     }
 }
@@ -273,7 +273,7 @@ mod tests {
             waiting: VecDeque::new(),
             last: DeliveryTag::default(),
             delay: CommitDelay::new(1, 64),
-            returned: VecDeque::new(),
+            pending: VecDeque::new(),
             acks: mpsc::unbounded_channel().0,
             status: watch::channel(ConsumerStatus::default()).1,
         };

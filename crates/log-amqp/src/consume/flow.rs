@@ -85,7 +85,7 @@ impl Outbox {
     }
 
     /// Sends an event and waits until the counter's store has committed it.
-    pub(super) async fn tell(&self, event: Delivered) -> Result<(), Closed> {
+    pub(super) async fn commit_event(&self, event: Delivered) -> Result<(), Closed> {
         let (remembered, waiting) = oneshot::channel();
         self.send(SessionItem::Event { event, remembered }).await?;
         waiting.await.map_err(|_| Closed)
@@ -98,7 +98,7 @@ impl Outbox {
 }
 
 /// Waits until consuming is not paused; returns the round.
-pub(super) async fn flowing(flow: &mut watch::Receiver<Flow>) -> u64 {
+pub(super) async fn wait_until_resumed(flow: &mut watch::Receiver<Flow>) -> u64 {
     let round = flow.wait_for(|flow| !flow.is_paused).await;
     match round.map(|flow| flow.round).ok() {
         Some(round) => round,
@@ -107,7 +107,7 @@ pub(super) async fn flowing(flow: &mut watch::Receiver<Flow>) -> u64 {
 }
 
 /// Waits until the counter asks to requeue the deliveries of `round`.
-pub(super) async fn given_back(flow: &mut watch::Receiver<Flow>, round: u64) {
+pub(super) async fn requeue_requested(flow: &mut watch::Receiver<Flow>, round: u64) {
     if flow.wait_for(|flow| flow.round != round).await.is_err() {
         std::future::pending::<()>().await;
     }

@@ -11,11 +11,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::flow::{Closed, Outbox};
-use super::startup::Keeps;
+use super::startup::GenerationChoice;
 use crate::broker::{Broker, BrokerError, Dialer, Link};
 use crate::identity::cluster_probe;
 use crate::identity::generation::{Author, GenerationMessage};
-use crate::identity::generation_queue::{NO_QUEUE, draw, inspect, keep_only, publish};
+use crate::identity::generation_queue::{NO_QUEUE, inspect, keep_only, publish, random_generation};
 use headcount_log::{Delivered, StoreStatus};
 use headcount_model::{CounterName, Generation, KeptGeneration};
 use headcount_runtime::timers::TIMERS;
@@ -42,11 +42,11 @@ enum RenewalError {
 }
 
 /// Returns the generation that the store must commit before consuming; `None` if nothing changes.
-pub(super) fn kept(keeps: Keeps) -> Result<Option<KeptGeneration>, BrokerError> {
-    let (generation, is_placed) = match keeps {
-        Keeps::Own => return Ok(None),
-        Keeps::Present(generation) => (generation, true),
-        Keeps::New => (draw()?, false),
+pub(super) fn kept(choice: GenerationChoice) -> Result<Option<KeptGeneration>, BrokerError> {
+    let (generation, is_placed) = match choice {
+        GenerationChoice::Own => return Ok(None),
+        GenerationChoice::Present(generation) => (generation, true),
+        GenerationChoice::New => (random_generation()?, false),
     };
     Ok(Some(KeptGeneration {
         generation,
@@ -82,7 +82,7 @@ impl Renewals {
         let purpose = format!("generation of {counter}");
         Self {
             dialer: Dialer::new(Arc::clone(&broker.options), purpose),
-            broker: broker.again(),
+            broker: broker.with_own_channel(),
             counter,
             store_status,
             outbox,
@@ -151,7 +151,7 @@ impl Renewals {
         let generation = match (self.store_status)().generation {
             // The store has committed this generation, which still has to be published.
             Some(kept) if !kept.is_placed => kept.generation,
-            _ => draw()?,
+            _ => random_generation()?,
         };
         self.place(generation).await?;
         let placed = KeptGeneration {
@@ -163,7 +163,9 @@ impl Renewals {
             let why = "a broker node confirmed a message that another node does not have";
             return Err(BrokerError::undone(why).into());
         }
-        self.outbox.tell(Delivered::Generation(placed)).await?;
+        self.outbox
+            .commit_event(Delivered::Generation(placed))
+            .await?;
         Ok(keep_only(&mut self.broker, &self.counter, generation).await?)
     }
 

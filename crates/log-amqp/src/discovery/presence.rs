@@ -167,7 +167,7 @@ async fn announce_always(options: Arc<AmqpOptions>, mut announcer: Announcer) ->
             if let Some(why) = layout::check(&mut broker).await? {
                 return Err(BrokerError::undone(why));
             }
-            let isolated = cluster_probe::found_elsewhere(broker.again(), here);
+            let isolated = cluster_probe::wait_until_isolated(broker.with_own_channel(), here);
             tokio::select! {
                 announced = announcer.announce_until_lost(&mut broker, &mut dialer) => announced,
                 () = isolated => Ok(()),
@@ -193,7 +193,7 @@ impl Announcer {
         loop {
             tokio::select! {
                 _ = ticks.tick() => {}
-                () = self.is_introduced() => {}
+                () = self.wait_for_new_peer() => {}
             }
             if let Some(bytes) = self.next_message(&broker.options) {
                 publish(broker, &channel, &bytes, dialer).await?;
@@ -203,7 +203,7 @@ impl Announcer {
 
     /// Resolves shortly after a new node is first heard. Announcing right away lets that node
     /// verify this one without waiting for a full interval.
-    async fn is_introduced(&mut self) {
+    async fn wait_for_new_peer(&mut self) {
         if self.heard_peers.heard.changed().await.is_err() {
             pending::<()>().await;
         }
@@ -244,7 +244,7 @@ pub(super) async fn publish(
     // A timeout only means that the broker is blocked, so the connection is kept.
     if let Ok(published) = tokio::time::timeout(broker.options.confirm_timeout, published).await {
         published?;
-        dialer.worked();
+        dialer.reset_backoff();
     }
     Ok(())
 }
@@ -269,19 +269,20 @@ async fn listen(
         };
         match subscribed.await {
             Ok((subscription, here)) => {
-                dialer.worked();
+                dialer.reset_backoff();
                 ready.send_replace(Some(Instant::now()));
-                let (mut bound, channel) = (broker.again(), subscription.channel);
+                let (mut bound, channel) = (broker.with_own_channel(), subscription.channel);
                 // An operator's command treats silence as absence, so it must not interrupt its
                 // subscription to try another address.
                 let is_node = recorder.life.is_some();
-                let unheard = hears_no_coordinator(broker.again(), recorder.own.subscribe());
+                let unheard =
+                    hears_no_coordinator(broker.with_own_channel(), recorder.own.subscribe());
                 tokio::select! {
                     () = record(subscription.consumer, &mut recorder) => {}
                     error = stay_bound(&mut bound, &channel, subscription.queue) => {
                         tracing::warn!(%error, "subscription to announcements lost; renewing it");
                     }
-                    () = cluster_probe::found_elsewhere(broker.again(), here) => {}
+                    () = cluster_probe::wait_until_isolated(broker.with_own_channel(), here) => {}
                     () = unheard, if is_node => {}
                 }
                 ready.send_replace(None);

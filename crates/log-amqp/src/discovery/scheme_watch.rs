@@ -109,12 +109,12 @@ pub fn kept_division(bytes: &[u8]) -> Option<Division> {
 
 /// Returns a handle to the same connection that uses the names for division announcements. `prefix`
 /// is the whole cluster's prefix.
-fn of_divisions(broker: &Broker, prefix: &str) -> Broker {
+fn for_divisions(broker: &Broker, prefix: &str) -> Broker {
     let options = AmqpOptions {
         prefix: Names::of_prefix(prefix).marker(&Marker::Partitions),
         ..AmqpOptions::clone(&broker.options)
     };
-    let mut broker = broker.again();
+    let mut broker = broker.with_own_channel();
     (broker.names, broker.options) = (Names::new(&options), Arc::new(options));
     broker
 }
@@ -128,7 +128,7 @@ pub async fn announce_division(mut options: watch::Receiver<Arc<AmqpOptions>>) -
         let mut broker = Broker::new(Arc::clone(&options.borrow_and_update()), &link);
         let announced = async {
             let here = cluster_probe::check(&mut broker, OnSilence::Ignore).await?;
-            let isolated = cluster_probe::found_elsewhere(broker.again(), here);
+            let isolated = cluster_probe::wait_until_isolated(broker.with_own_channel(), here);
             tokio::select! {
                 announced = announce(&mut broker, &mut dialer) => announced,
                 () = isolated => Ok(()),
@@ -155,7 +155,7 @@ async fn announce(broker: &mut Broker, dialer: &mut Dialer) -> Result<(), Broker
         return Err(BrokerError::undone(why));
     }
     let (mut broker, bytes) = (
-        of_divisions(broker, &layout.prefix),
+        for_divisions(broker, &layout.prefix),
         encode(&layout.division),
     );
     broker.declare_presence().await?;
@@ -195,11 +195,11 @@ async fn listen(
     dialer: &mut Dialer,
     heard: &mpsc::Sender<Heard>,
 ) -> Result<(), BrokerError> {
-    let mut divisions = of_divisions(broker, &broker.options.prefix);
+    let mut divisions = for_divisions(broker, &broker.options.prefix);
     let exchange = divisions.names.presence();
     while !broker.has(&Marker::Partitions).await? && !broker.has_exchange(&exchange).await? {
         if broker.has(&Marker::Founded).await? {
-            dialer.worked();
+            dialer.reset_backoff();
             let _ = heard.send(Heard::One).await;
             heard.closed().await;
             return Ok(());
@@ -213,7 +213,7 @@ async fn listen(
     let mut subscription = subscribe(&mut divisions).await?;
     loop {
         let division = next(&mut subscription.consumer, &divisions.options).await?;
-        dialer.worked();
+        dialer.reset_backoff();
         // Dropping the announcement is safe, because it is repeated every second.
         let _ = heard.try_send(Heard::Several(division));
     }
@@ -225,7 +225,7 @@ async fn next(consumer: &mut Consumer, options: &AmqpOptions) -> Result<Division
     while let Ok(Some(delivery)) = timeout_at(deadline, consumer.next()).await {
         let delivery = delivery?;
         delivery.acker.ack(BasicAckOptions::default()).await?;
-        if !is_believed(options, &delivery.data, signature(&delivery.properties)) {
+        if !is_trusted(options, &delivery.data, signature(&delivery.properties)) {
             why = UNSIGNED;
         } else if let Some(division) = decode(&delivery.data) {
             return Ok(division);
@@ -234,7 +234,7 @@ async fn next(consumer: &mut Consumer, options: &AmqpOptions) -> Result<Division
     Err(BrokerError::undone(why))
 }
 
-fn is_believed(options: &AmqpOptions, bytes: &[u8], given: Option<&[u8]>) -> bool {
+fn is_trusted(options: &AmqpOptions, bytes: &[u8], given: Option<&[u8]>) -> bool {
     let secret = options.secret.as_ref();
     secret.is_none_or(|secret| is_signed(secret, &scope(options), bytes, given))
 }
@@ -284,7 +284,7 @@ mod tests {
             ..AmqpOptions::new(Vec::new())
         };
         let (own, bytes) = (options("a", "x"), FIRST.as_bytes());
-        let believes = |from, heard| is_believed(&own, heard, signature(&signed(&from, bytes)));
+        let believes = |from, heard| is_trusted(&own, heard, signature(&signed(&from, bytes)));
         assert!(believes(own.clone(), bytes));
         assert!(!believes(own.clone(), &bytes[1..]));
         for stranger in [options("a", "y"), options("b", "x"), options("a", "")] {

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 use super::signing::is_signed;
 use crate::peers::Announcement;
-use crate::peers::announcement::{AnnouncementMessage, LIVES_FOR, read};
+use crate::peers::announcement::{AnnouncementMessage, LIVENESS_TIMEOUT, read};
 use headcount_auth::ClusterSecret;
 
 /// Maximum incarnations whose announcement numbers are remembered. Entries never expire by time, so
@@ -156,7 +156,7 @@ impl Verifier {
     /// Returns the recently heard incarnations and their latest numbers, for this node to announce.
     pub(crate) fn heard(&self, now: Instant) -> Vec<(u64, u64)> {
         let lives = self.lives.iter();
-        let recent = lives.filter(|(_, life)| now.duration_since(life.heard_at) < LIVES_FOR);
+        let recent = lives.filter(|(_, life)| now.duration_since(life.heard_at) < LIVENESS_TIMEOUT);
         let listed = recent.map(|(&of, life)| (of, life.number));
         listed.take(HEARD_MAX).collect()
     }
@@ -314,7 +314,7 @@ mod tests {
         assert_eq!(say(OWN, 1, &[]), Ok(true), "itself");
         let listed = verifier.heard(Instant::now());
         assert_eq!(listed, [(OWN, 1), (2, 4), (3, 900)]);
-        assert!(verifier.heard(Instant::now() + LIVES_FOR).is_empty());
+        assert!(verifier.heard(Instant::now() + LIVENESS_TIMEOUT).is_empty());
         let mut operator = self::verifier(&secret, None);
         let heard = signed(&mut operator, &secret, SCOPE, &of_counter(2, 1, &[]));
         assert_eq!(heard, Ok(true), "nobody hears an operator's command");

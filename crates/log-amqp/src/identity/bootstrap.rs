@@ -38,7 +38,7 @@ pub(super) enum Declaration {
     /// Bind the existing queues. For each missing queue, declare the `lost` marker and then the
     /// queue.
     Repair {
-        there: Vec<CounterName>,
+        existing: Vec<CounterName>,
         lost: Vec<CounterName>,
     },
     /// Refuse, because a named counter was removed and its name cannot be used again.
@@ -47,11 +47,11 @@ pub(super) enum Declaration {
 
 /// Decides what to declare.
 pub(super) fn declaration(founded: bool, facts: &[CounterFacts]) -> Declaration {
-    if let Some(spent) = facts
+    if let Some(removed) = facts
         .iter()
         .find(|counter| counter.named && counter.removed)
     {
-        let name = &spent.name;
+        let name = &removed.name;
         return Declaration::Refuse(format!(
             "counter {name} was removed from this cluster, and its name cannot be used again; \
              remove it from --counters, or give its successor a new name"
@@ -65,9 +65,9 @@ pub(super) fn declaration(founded: bool, facts: &[CounterFacts]) -> Declaration 
     if !founded {
         return Declaration::Bootstrap(named(present.collect()));
     }
-    let (there, lost) = present.partition(|counter| counter.queues);
+    let (existing, lost) = present.partition(|counter| counter.queues);
     Declaration::Repair {
-        there: named(there),
+        existing: named(existing),
         lost: named(lost),
     }
 }
@@ -165,8 +165,10 @@ async fn inspect(
 ) -> Result<Declaration, BrokerError> {
     let founded = cluster_probe::check_founding(broker).await?;
     // Check the seal only after the probe, because an isolated broker node may have a stale seal.
-    if sealing::inspect(broker).await? == Sealing::ByAnother {
-        return Ok(Declaration::Refuse(sealing::OF_ANOTHER.to_owned()));
+    if sealing::inspect(broker).await? == Sealing::OtherSecret {
+        return Ok(Declaration::Refuse(
+            sealing::SEALED_WITH_OTHER_SECRET.to_owned(),
+        ));
     }
     if let Some(why) = layout::store(broker, founded).await? {
         return Ok(Declaration::Refuse(why));
@@ -191,7 +193,7 @@ async fn inspect(
 /// Declares a counter's queues during a bootstrap. If the counter has already started, the
 /// `founded` marker of an earlier bootstrap was deleted. In that case an existing queue lacks the
 /// consumed batches, and a missing queue is a loss.
-async fn found_counter(broker: &mut Broker, counter: &CounterName) -> Result<(), BrokerError> {
+async fn bootstrap_counter(broker: &mut Broker, counter: &CounterName) -> Result<(), BrokerError> {
     let has_started = broker.has(&Marker::Started(counter.clone())).await?;
     if has_started && broker.depth(counter).await?.is_none() {
         broker.mark(&Marker::Lost(counter.clone())).await?;
@@ -219,16 +221,16 @@ async fn carry_out(
             // without this message would report a loss.
             generation_queue::publish_bootstrap(broker, &counters).await?;
             for counter in &counters {
-                found_counter(broker, counter).await?;
+                bootstrap_counter(broker, counter).await?;
             }
             sealing::seal_new(broker).await?;
             formats::mark_new(broker).await?;
             broker.mark(&Marker::Founded).await?;
             tracing::info!(?counters, "cluster bootstrapped");
         }
-        Declaration::Repair { there, lost } => {
+        Declaration::Repair { existing, lost } => {
             broker.declare_items().await?;
-            for counter in &there {
+            for counter in &existing {
                 broker.bind_queues(counter).await?;
             }
             for counter in &lost {
@@ -286,7 +288,7 @@ mod tests {
             counter("c4", false, false, false),
         ];
         let expected = Declaration::Repair {
-            there: names(&["c1"]),
+            existing: names(&["c1"]),
             lost: names(&["c2", "c4"]),
         };
         assert_eq!(declaration(true, &facts), expected);
@@ -308,7 +310,7 @@ mod tests {
             counter("c2", false, true, false),
         ];
         let expected = Declaration::Repair {
-            there: names(&["c1"]),
+            existing: names(&["c1"]),
             lost: Vec::new(),
         };
         assert_eq!(declaration(true, &seen), expected);

@@ -23,7 +23,7 @@ use headcount_model::CounterName;
 const FOUNDED_INTERVAL: Duration = Duration::from_millis(500);
 /// The wait grows by one [`FOUNDED_INTERVAL`] per this many partitions, because every replica
 /// polls.
-const PARTITIONS_OF_AN_INTERVAL: u16 = 12;
+const PARTITIONS_PER_INTERVAL: u16 = 12;
 /// How many times [`wait_for_bootstrap`] polls the `founded` marker before it returns.
 const MARKER_CHECKS: usize = 8;
 /// How often the other addresses are checked while this one does not carry the cluster.
@@ -142,7 +142,7 @@ fn first_if_other(broker: &Broker) -> Option<&AmqpUrl> {
 /// bootstrapped at the next address.
 pub(crate) async fn wait_or_move_on(options: &AmqpOptions) -> Result<(), BrokerError> {
     let partitions = options.partitions_of_cluster();
-    let intervals = partitions.div_ceil(PARTITIONS_OF_AN_INTERVAL);
+    let intervals = partitions.div_ceil(PARTITIONS_PER_INTERVAL);
     tokio::time::sleep(FOUNDED_INTERVAL * u32::from(intervals)).await;
     match options.urls.len() {
         0 | 1 => Ok(()),
@@ -175,7 +175,7 @@ pub(crate) async fn wait_for_bootstrap(broker: &mut Broker) -> Result<(), Broker
 
 /// Resolves once the connected broker node turns out to be isolated: another address carries the
 /// cluster and this one does not. `here` is the result of an earlier [`check`].
-pub(crate) async fn found_elsewhere(mut broker: Broker, mut here: ProbeResult) {
+pub(crate) async fn wait_until_isolated(mut broker: Broker, mut here: ProbeResult) {
     let options = Arc::clone(&broker.options);
     while options.urls.len() >= 2 && here != ProbeResult::Cluster {
         tokio::time::sleep(PROBE_INTERVAL).await;

@@ -126,7 +126,7 @@ impl FormatKeeper {
 mod tests {
     use super::*;
     use crate::peers::Sighting;
-    use crate::peers::announcement::LIVES_FOR;
+    use crate::peers::announcement::LIVENESS_TIMEOUT;
 
     const NEW: u8 = VERSION_READ_MAX;
 
@@ -169,7 +169,7 @@ mod tests {
         let (mut keeper, mut nodes) = (FormatKeeper::default(), Nodes::default());
         let mut hear = |name, version, at| hear(&mut keeper, &mut nodes, name, version, at);
         let start = Instant::now();
-        let (gone, late) = (start + LIVES_FOR, start + LIVES_FOR * 100);
+        let (gone, late) = (start + LIVENESS_TIMEOUT, start + LIVENESS_TIMEOUT * 100);
         assert_eq!(hear("k0", NEW - 1, start), Err("c1 c2 k0 at url".into()));
         assert_eq!(hear("c1", NEW - 1, start), Err("c1 c2 k0 at url".into()));
         assert_eq!(hear("c1", NEW, start), Err("c2 k0 at url".into()));

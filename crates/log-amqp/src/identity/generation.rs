@@ -125,7 +125,7 @@ impl QueueContent {
     pub(crate) fn mismatch(self, kept: Option<KeptGeneration>) -> Option<&'static str> {
         match kept.map(|kept| kept.is_placed) {
             Some(true) if self.own => None,
-            Some(true) => Some(self.of_another()),
+            Some(true) => Some(self.describe_mismatch()),
             // The store was about to publish its first generation.
             Some(false) if self.own || self.founding || !self.others => None,
             // Either a release without generations bootstrapped the cluster, or the counter has yet
@@ -137,7 +137,7 @@ impl QueueContent {
     }
 
     /// Describes a queue that lacks the store's generation.
-    fn of_another(self) -> &'static str {
+    fn describe_mismatch(self) -> &'static str {
         if !self.queue {
             "there is no generation queue: it was deleted, or this is a different broker"
         } else if self.others {

@@ -21,7 +21,7 @@ use lapin::{Channel, Confirmation, Consumer};
 use tokio::time::Instant;
 
 use super::generation::{Author, GenerationMessage, QueueContent};
-use crate::broker::names::lasting_arguments;
+use crate::broker::names::lossless_arguments;
 use crate::broker::{
     Broker, BrokerError, Dialer, Link, LinkEvent, Missing, connection, timed, timed_on,
 };
@@ -49,7 +49,7 @@ impl Broker {
         counter: &CounterName,
     ) -> Result<(), BrokerError> {
         let queue = self.names.generation(counter);
-        let arguments = lasting_arguments(self.options.queue_type);
+        let arguments = lossless_arguments(self.options.queue_type);
         let options = QueueDeclareOptions::durable();
         self.declare(&queue, options, arguments).await.map(|_| ())
     }
@@ -73,7 +73,7 @@ pub(crate) async fn inspect(
         let messages = taken.as_ref().map(TakenMessages::messages);
         let found = QueueContent::of(messages.as_deref(), kept);
         if let Some(taken) = taken {
-            taken.give_back().await?;
+            taken.requeue().await?;
         }
         unlock(broker, counter).await?;
         if found.mismatch(kept).is_none() || begun.elapsed() >= held_max {
@@ -114,7 +114,7 @@ pub(super) async fn take_one(broker: &Broker, counter: &CounterName) -> Result<b
 }
 
 /// A new random generation.
-pub(crate) fn draw() -> Result<Generation, BrokerError> {
+pub(crate) fn random_generation() -> Result<Generation, BrokerError> {
     let mut generation = Generation([0; _]);
     getrandom::fill(&mut generation.0)
         .map_err(|error| BrokerError::Undone(format!("no random bytes available: {error}")))?;
@@ -134,7 +134,7 @@ pub(super) async fn publish_bootstrap(
     for counter in counters {
         let message = GenerationMessage {
             author: Author::Founding,
-            generation: draw()?,
+            generation: random_generation()?,
         };
         let queue = broker.names.generation(counter);
         published = publish(&mut link, &broker.options, &queue, message).await;
@@ -168,7 +168,7 @@ pub(crate) async fn publish(
         confirmed = tokio::time::timeout(options.confirm_timeout, confirmed) => {
             let wait = options.confirm_timeout;
             let confirmed = confirmed.unwrap_or(Err(BrokerError::Timeout(wait)));
-            confirmed.map_err(|error| error.of_queue(queue))?
+            confirmed.map_err(|error| error.with_queue(queue))?
         }
         refused = ended_or_blocked(link) => return Err(BrokerError::undone(refused)),
     };
@@ -205,7 +205,7 @@ pub(crate) async fn keep_only(
                 timed(taken.acker.ack(BasicAckOptions::default())).await?;
             }
         }
-        taken.give_back().await?;
+        taken.requeue().await?;
     }
     unlock(broker, counter).await
 }
@@ -214,12 +214,12 @@ pub(crate) async fn keep_only(
 /// the lock.
 pub(crate) async fn lock(broker: &mut Broker, counter: &CounterName) -> Result<(), BrokerError> {
     let lock = broker.names.generation_lock(counter);
-    broker.lock_by(lock).await
+    broker.lock_named(lock).await
 }
 
 async fn unlock(broker: &mut Broker, counter: &CounterName) -> Result<(), BrokerError> {
     let lock = broker.names.generation_lock(counter);
-    broker.unlock_by(lock).await
+    broker.unlock_named(lock).await
 }
 
 /// Messages taken from the queue and not acknowledged; no other connection can get them.
@@ -258,7 +258,7 @@ impl TakenMessages {
     }
 
     /// Returns all unacknowledged messages to the queue.
-    async fn give_back(self) -> Result<(), BrokerError> {
+    async fn requeue(self) -> Result<(), BrokerError> {
         const ALL: u64 = 0;
         let options = BasicNackOptions {
             multiple: true,

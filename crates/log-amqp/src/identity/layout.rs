@@ -20,23 +20,26 @@ use crate::broker::{Broker, BrokerError, Marker, Names};
 use crate::options::Layout;
 use headcount_model::{FirstPlacement, ItemHash, Partition};
 
-const SEVERAL: &str = "this cluster has several partitions: set --partitions, --replicas and \
-                       --counters as on its other nodes, or none of them to follow its \
-                       coordinators, for which a counter needs an empty data directory";
-const OTHER: &str = "this cluster has one partition, or was founded with other settings of \
-                     --partitions, --replicas, --placement and --counters, which cannot change: \
-                     set them as on its other nodes";
+const LAYOUT_REQUIRED: &str = "\
+    this cluster has several partitions: set --partitions, --replicas and --counters as on its \
+    other nodes, or none of them to follow its coordinators, for which a counter needs an empty \
+    data directory";
+const LAYOUT_MISMATCH: &str = "\
+    this cluster has one partition, or was founded with other settings of --partitions, \
+    --replicas, --placement and --counters, which cannot change: set them as on its other nodes";
 
-const ANOTHER: &str = "in --counters, let a counter with a new name join instead, or append \
-                       +NEW,-NEW before the change";
+const NEW_NAME_ADVICE: &str = "\
+    in --counters, let a counter with a new name join instead, or append +NEW,-NEW before the \
+    change";
 
-const NOT_BEGUN: &str = "no counter has started with the last change of --counters: start the \
-                         counters that get partitions by it, or those that give them up. If it is \
-                         wrong, append its opposite (headcount placement revert), because nodes \
-                         that follow may have it already";
+const NOT_BEGUN: &str = "\
+    no counter has started with the last change of --counters: start the counters that get \
+    partitions by it, or those that give them up. If it is wrong, append its opposite (headcount \
+    placement revert), because nodes that follow may have it already";
 
-const OLDER: &str = "the counters of this cluster have changed: append the later changes to \
-                     --counters or to the --counters-file, as on its other nodes";
+const LAYOUT_OUTDATED: &str = "\
+    the counters of this cluster have changed: append the later changes to --counters or to the \
+    --counters-file, as on its other nodes";
 
 impl Layout {
     /// Encodes the layout after the first `changes` as an exchange name. The name starts with the
@@ -73,7 +76,7 @@ impl Layout {
 pub(crate) async fn check(broker: &mut Broker) -> Result<Option<String>, BrokerError> {
     let Some(layout) = broker.options.layout.clone() else {
         let has_several = broker.has(&Marker::Partitions).await?;
-        return Ok(has_several.then(|| SEVERAL.to_owned()));
+        return Ok(has_several.then(|| LAYOUT_REQUIRED.to_owned()));
     };
     for changes in 0..=layout.changes() {
         if !broker.has_exchange(&layout.exchange(changes)).await? {
@@ -92,7 +95,9 @@ pub(crate) async fn check_all(broker: &mut Broker) -> Result<Option<String>, Bro
     if let Some(why) = check(broker).await? {
         return Ok(Some(why));
     }
-    Ok(lacks_change(broker).await?.then(|| OLDER.to_owned()))
+    Ok(lacks_change(broker)
+        .await?
+        .then(|| LAYOUT_OUTDATED.to_owned()))
 }
 
 /// Whether the broker has more changes than the settings of this node.
@@ -167,7 +172,8 @@ async fn check_new(broker: &mut Broker, layout: &Layout) -> Result<Option<String
         let removed = names.marker(&Marker::Removed(name.clone()));
         if broker.has_exchange(&removed).await? {
             return Ok(Some(format!(
-                "{name} was removed from this cluster, and its name cannot be used again: {ANOTHER}"
+                "{name} was removed from this cluster, and its name cannot be used again: \
+                 {NEW_NAME_ADVICE}"
             )));
         }
         let started = names.marker(&Marker::Started(name.clone()));
@@ -197,7 +203,9 @@ async fn declare(
         .await
     {
         Ok(()) => Ok(None),
-        Err(error) if error.is_of_other_arguments() => Ok(Some(format!("{OTHER} ({error})"))),
+        Err(error) if error.is_declaration_conflict() => {
+            Ok(Some(format!("{LAYOUT_MISMATCH} ({error})")))
+        }
         Err(error) => Err(error),
     }
 }

@@ -19,9 +19,10 @@ use headcount_auth::ClusterSecret;
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The error text for a node whose secret is wrong or missing.
-pub(crate) const OF_ANOTHER: &str = "the cluster on this virtual host is sealed with a secret that \
-     this node does not have: name the file with the cluster's secret in cluster-secret-file, or \
-     give this node its own virtual host or --prefix";
+pub(crate) const SEALED_WITH_OTHER_SECRET: &str = "\
+    the cluster on this virtual host is sealed with a secret that this node does not have: name \
+    the file with the cluster's secret in cluster-secret-file, or give this node its own virtual \
+    host or --prefix";
 
 /// The state of the cluster's seal, according to the markers on the broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,7 +34,7 @@ pub(crate) enum Sealing {
     /// The cluster is sealed with a secret that this node has.
     Sealed,
     /// The cluster is sealed with a secret that this node lacks.
-    ByAnother,
+    OtherSecret,
 }
 
 /// The markers for a consistent snapshot of this node's secrets.
@@ -88,7 +89,7 @@ pub(crate) async fn inspect(broker: &mut Broker) -> Result<Sealing, BrokerError>
     Ok(if is_known {
         Sealing::Sealed
     } else {
-        Sealing::ByAnother
+        Sealing::OtherSecret
     })
 }
 
@@ -151,7 +152,7 @@ impl SealKeeper {
         let was_sealed = secret.is_sealed();
         let sealing = inspect(broker).await?;
         match sealing {
-            Sealing::ByAnother => return Ok(sealing),
+            Sealing::OtherSecret => return Ok(sealing),
             Sealing::Sealed if own.accepted != self.marked => {
                 seal(broker, &own.accepted).await?;
                 for retired in &own.retired {

@@ -10,13 +10,13 @@ use parking_lot::Mutex;
 
 /// The current errors by purpose; cheap to clone, and shared by the connections of a node.
 #[derive(Debug, Clone, Default)]
-pub struct BrokerHealth(Arc<Mutex<BTreeMap<String, Noted>>>);
+pub struct BrokerHealth(Arc<Mutex<BTreeMap<String, RecordedError>>>);
 
 #[derive(Debug)]
-struct Noted {
+struct RecordedError {
     error: String,
     /// Whether the error names an unresponsive queue, which is often the cause of the other errors.
-    is_of_queue: bool,
+    is_queue_timeout: bool,
 }
 
 impl BrokerHealth {
@@ -25,13 +25,16 @@ impl BrokerHealth {
     }
 
     /// Records an error that names an unresponsive queue.
-    pub(crate) fn note_of_queue(&self, purpose: &str, error: String) {
+    pub(crate) fn note_queue_timeout(&self, purpose: &str, error: String) {
         self.insert(purpose, error, true);
     }
 
-    fn insert(&self, purpose: &str, error: String, is_of_queue: bool) {
-        let noted = Noted { error, is_of_queue };
-        self.0.lock().insert(purpose.to_owned(), noted);
+    fn insert(&self, purpose: &str, error: String, is_queue_timeout: bool) {
+        let recorded = RecordedError {
+            error,
+            is_queue_timeout,
+        };
+        self.0.lock().insert(purpose.to_owned(), recorded);
     }
 
     pub(crate) fn clear(&self, purpose: &str) {
@@ -51,13 +54,13 @@ impl BrokerHealth {
     /// Returns one current error about an unresponsive queue, with its purpose.
     #[must_use]
     pub fn queue_error(&self) -> Option<String> {
-        self.first(|noted| noted.is_of_queue)
+        self.first(|recorded| recorded.is_queue_timeout)
     }
 
-    fn first(&self, is_wanted: impl Fn(&Noted) -> bool) -> Option<String> {
+    fn first(&self, is_wanted: impl Fn(&RecordedError) -> bool) -> Option<String> {
         let errors = self.0.lock();
-        let (purpose, noted) = errors.iter().find(|(_, noted)| is_wanted(noted))?;
-        Some(format!("{} ({purpose})", noted.error))
+        let (purpose, recorded) = errors.iter().find(|(_, recorded)| is_wanted(recorded))?;
+        Some(format!("{} ({purpose})", recorded.error))
     }
 }
 
@@ -73,7 +76,7 @@ mod tests {
         same.note("control", "no".into());
         same.note("announcing", "never".into());
         assert_eq!(health.error().as_deref(), Some("never (announcing)"));
-        same.note_of_queue("counter", "silent".into());
+        same.note_queue_timeout("counter", "silent".into());
         assert_eq!(health.error().as_deref(), Some("silent (counter)"));
         same.clear("counter");
         assert_eq!(health.queue_error(), None);

@@ -16,7 +16,7 @@ use headcount_model::{CounterName, Epoch, Origin, Service};
 const SILENCE_MAX: Duration = Duration::from_secs(600);
 /// How long a silent node is presumed alive. Allows for a few missed announcements and a process
 /// pause.
-pub(crate) const LIVES_FOR: Duration = Duration::from_secs(10);
+pub(crate) const LIVENESS_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a node must listen to receive an announcement from every live node.
 pub(crate) const HEARD_ALL_AFTER: Duration = Duration::from_secs(3);
 /// Maximum size of an announcement; longer ones are ignored.
@@ -260,7 +260,7 @@ pub(crate) fn is_unnamed(nodes: &Nodes, counter: &CounterName, now: Instant) -> 
 /// The coordinators that are presumed alive at `now`.
 pub(crate) fn coordinators_alive(nodes: &Nodes, now: Instant) -> impl Iterator<Item = &Sighting> {
     nodes.values().filter(move |sighting| {
-        now.duration_since(sighting.seen_at) < LIVES_FOR
+        now.duration_since(sighting.seen_at) < LIVENESS_TIMEOUT
             && sighting.announcement.role == Role::Coordinator
     })
 }
@@ -463,7 +463,7 @@ mod tests {
         let passing_by = say("k2", Some(&["c1", "c2"]));
         let why = not_reached(&passing_by, &counter, (Some(start), start), now);
         assert!(why.is_some_and(|why| why.contains("k2")));
-        let dead = now + LIVES_FOR;
+        let dead = now + LIVENESS_TIMEOUT;
         assert_eq!(
             not_reached(&passing_by, &counter, (Some(start), start), dead),
             None
@@ -505,7 +505,7 @@ mod tests {
         );
         let passing_by = said(&["c1"], Some(vec!["c4".to_owned()]));
         assert!(is_unnamed(&passing_by, &counter, start));
-        assert!(!is_unnamed(&passing_by, &counter, start + LIVES_FOR));
+        assert!(!is_unnamed(&passing_by, &counter, start + LIVENESS_TIMEOUT));
     }
 
     /// docs/testing/schedules.md, 27.

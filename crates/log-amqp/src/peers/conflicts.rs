@@ -57,8 +57,8 @@ impl ConflictDetector {
                 .or_insert((seen_at, seen_at));
             *last = seen_at;
             let announced_for = seen_at.duration_since(*since);
-            let they = &sighting.announcement;
-            let is_first = (they.started_at_ms, node) < (self.own.started_at_ms, &self.node);
+            let other = &sighting.announcement;
+            let is_first = (other.started_at_ms, node) < (self.own.started_at_ms, &self.node);
             if announced_for >= ANNOUNCED_MIN && is_first {
                 why.get_or_insert(conflict);
             }
@@ -72,32 +72,32 @@ impl ConflictDetector {
 
     /// Why this node conflicts with another; none if it does not.
     fn conflict(&self, node: &str, sighting: &Sighting, now: Instant) -> Option<String> {
-        let (own, they) = (&self.own, &sighting.announcement);
+        let (own, other) = (&self.own, &sighting.announcement);
         let is_silent = now.duration_since(sighting.seen_at) > SILENT_MAX;
-        if node == self.node || is_silent || they.is_unmet {
+        if node == self.node || is_silent || other.is_unmet {
             return None;
         }
-        let who = format!("{} at {}", they.name, they.url);
+        let who = format!("{} at {}", other.name, other.url);
         const TWO_CLUSTERS: &str = "Two clusters would become one: give one of them its own \
                                     virtual host or its own --prefix";
-        if !own.cluster.is_empty() && !belongs(Some(&own.cluster), &they.cluster) {
-            let (ours, theirs) = (&own.cluster, &they.cluster);
+        if !own.cluster.is_empty() && !belongs(Some(&own.cluster), &other.cluster) {
+            let (ours, theirs) = (&own.cluster, &other.cluster);
             return Some(format!(
                 "{who} announces itself on this virtual host with the same prefix for cluster \
                  {theirs:?}, but this node belongs to cluster {ours:?}. {TWO_CLUSTERS}"
             ));
         }
-        match (own.role, they.role) {
-            (Role::Coordinator, Role::Coordinator) if are_apart(&own.named, &they.named) => {
+        match (own.role, other.role) {
+            (Role::Coordinator, Role::Coordinator) if are_disjoint(&own.named, &other.named) => {
                 Some(format!(
                     "{who} names the counters {}, but this coordinator names {}; they have no \
                      counter in common. {TWO_CLUSTERS}, or give all coordinators the same \
                      --counters",
-                    they.named.join(","),
+                    other.named.join(","),
                     own.named.join(",")
                 ))
             }
-            (Role::Counter, Role::Counter) if they.name == own.name => Some(format!(
+            (Role::Counter, Role::Counter) if other.name == own.name => Some(format!(
                 "another process runs as counter {who}; two processes can't share a queue. Stop \
                  one of them, or give this one its own --name and an empty data directory"
             )),
@@ -106,7 +106,7 @@ impl ConflictDetector {
     }
 }
 
-fn are_apart(ours: &[String], theirs: &[String]) -> bool {
+fn are_disjoint(ours: &[String], theirs: &[String]) -> bool {
     let ours: BTreeSet<&String> = ours.iter().collect();
     !ours.is_empty() && !theirs.is_empty() && !theirs.iter().any(|name| ours.contains(name))
 }
@@ -126,14 +126,14 @@ mod tests {
     }
 
     /// The result for a node that started at 5, after it has seen another for long enough.
-    fn verdict(own: Announcement, they: Announcement) -> Option<String> {
+    fn verdict(own: Announcement, other: Announcement) -> Option<String> {
         let start = Instant::now();
         let mut detector = ConflictDetector::new("own".to_owned(), own.clone());
         let mut why = None;
         for seconds in 0..=ANNOUNCED_MIN.as_secs() {
             let seen_at = start + Duration::from_secs(seconds);
             // Of two incarnations of a counter, the one that announces itself replaces the other.
-            for (node, announcement) in [("they", &they), ("own", &own)] {
+            for (node, announcement) in [("they", &other), ("own", &own)] {
                 let sighting = Sighting {
                     announcement: announcement.clone().into(),
                     seen_at,

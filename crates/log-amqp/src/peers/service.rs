@@ -53,7 +53,7 @@ pub struct AcrossPartitions {
     /// The claims that a coordinator has received from counters, each with its latest arrival time.
     heard: Arc<Mutex<BTreeMap<ServiceClaim, Instant>>>,
     /// Whether this node has notified all partitions that the cluster is being restored.
-    pub(crate) has_told_all: Arc<tokio::sync::Mutex<bool>>,
+    pub(crate) has_notified_all: Arc<tokio::sync::Mutex<bool>>,
 }
 
 impl AcrossPartitions {

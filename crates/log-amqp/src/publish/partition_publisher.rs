@@ -198,7 +198,7 @@ async fn publish(publisher: &mut PartitionPublisher, batch: &Batch) -> Result<()
     let mut failure_log = FailureLog::default();
     loop {
         let channel = publisher.channel().await;
-        publisher.publishing.attended().await;
+        publisher.publishing.wait_for_layout_check().await;
         if publisher.targets.has_changed().unwrap_or(false) {
             publisher.adopt();
         }

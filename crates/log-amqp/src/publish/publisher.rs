@@ -53,7 +53,7 @@ impl AmqpLog {
             connection,
             status,
             declared: watch::channel(false).0,
-            attended_at: watch::channel(tokio::time::Instant::now()).0,
+            last_contact: watch::channel(tokio::time::Instant::now()).0,
             targets: watch::channel(first_targets(&role, options.layout.as_ref())).0,
             reached: Mutex::default(),
             reconnect: Notify::new(),
@@ -71,17 +71,17 @@ impl AmqpLog {
             // The publishers learn of the fatal error through `LogStatus::fatal`.
             Ended::Done
         });
-        let beside = Arc::new(AbortOnDrop([link, monitor]));
+        let background = Arc::new(AbortOnDrop([link, monitor]));
         let mut partitions = BTreeMap::new();
         for partition in options.partitioning.all() {
             let (appends, receiver) = mpsc::channel(APPENDS_WAITING_MAX);
             partitions.insert(partition, appends);
             let publisher = PartitionPublisher::new(Arc::clone(&publishing), partition);
             let publisher = partition_publisher::run(publisher, receiver);
-            let beside = Arc::clone(&beside);
+            let background = Arc::clone(&background);
             supervisor.spawn(Task::PartitionPublisher, async {
                 publisher.await;
-                drop(beside);
+                drop(background);
                 Ended::Done
             });
         }
@@ -154,13 +154,13 @@ async fn keep_connected(
         connected.send_replace(Some(Arc::clone(&link.connection)));
         tokio::select! {
             () = watch_link(&publishing, &mut link) => {}
-            () = cluster_probe::found_elsewhere(broker, here) => {}
+            () = cluster_probe::wait_until_isolated(broker, here) => {}
         }
         connected.send_replace(None);
         publishing.set_blocked(false);
         publishing.report_connected(false);
         // A connection that was in use may be replaced without a pause.
-        dialer.worked();
+        dialer.reset_backoff();
         link.close().await;
     }
 }

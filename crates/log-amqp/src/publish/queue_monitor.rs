@@ -74,8 +74,8 @@ impl QueueMonitor {
     fn log_missing(&self, before: &[CounterName], missing: &[CounterName]) {
         let lasting = missing.iter().filter(|counter| before.contains(counter));
         let lasting: Vec<CounterName> = lasting.cloned().collect();
-        let told = std::mem::replace(&mut *self.logged_missing.lock(), lasting.clone());
-        if lasting.iter().any(|counter| !told.contains(counter)) {
+        let logged = std::mem::replace(&mut *self.logged_missing.lock(), lasting.clone());
+        if lasting.iter().any(|counter| !logged.contains(counter)) {
             tracing::error!(
                 missing = ?lasting,
                 "counters have no queue; batches do not reach them"
@@ -101,18 +101,18 @@ impl QueueMonitor {
     /// Records contact with the broker. A coordinator that was disconnected or paused long enough
     /// for a partition to move must first check that it knows all membership changes. Otherwise it
     /// could publish to queues that are about to be deleted.
-    async fn attend(&mut self, broker: &mut Broker) -> Result<(), BrokerError> {
-        let was_away = self
+    async fn record_contact(&mut self, broker: &mut Broker) -> Result<(), BrokerError> {
+        let is_contact_stale = self
             .publishing
-            .was_away(*self.publishing.attended_at.borrow());
-        if was_away {
+            .is_contact_stale(*self.publishing.last_contact.borrow());
+        if is_contact_stale {
             self.catch_up(broker).await?;
             if let Some(why) = layout::check_all(broker).await? {
                 self.refuse(why);
                 return Ok(());
             }
         }
-        self.publishing.attended_at.send_replace(Instant::now());
+        self.publishing.last_contact.send_replace(Instant::now());
         Ok(())
     }
 
@@ -310,7 +310,7 @@ impl QueueMonitor {
         let mut known = known_counters(&nodes.borrow());
         let status = &self.publishing.status;
         known.retain(|counter| !status.borrow().removed.contains_key(counter));
-        let mut broker = broker.again();
+        let mut broker = broker.with_own_channel();
         broker.options = self.options_for(next);
         self.mark_if_replaced(&mut broker).await?;
         if let Err(why) = bootstrap::declare(&mut broker, &next.counters, &known).await? {
@@ -332,8 +332,8 @@ pub(super) async fn run(mut monitor: QueueMonitor) {
         let mut broker = Broker::new(Arc::clone(&monitor.options), &link);
         match work(&mut monitor, &mut broker, &mut dialer).await {
             Ok(()) => return,
-            Err(error) if error.is_of_other_arguments() => {
-                monitor.refuse(error.against_settings());
+            Err(error) if error.is_declaration_conflict() => {
+                monitor.refuse(error.explain_conflict());
             }
             Err(error) => dialer.note_failure(&error),
         }
@@ -349,7 +349,7 @@ async fn work(
     if monitor.is_declared() {
         cluster_probe::check(broker, OnSilence::Refuse).await?;
         // The broker may have been replaced, and others may have bootstrapped it.
-        monitor.attend(broker).await?;
+        monitor.record_contact(broker).await?;
         if let Some(why) = layout::check(broker).await? {
             monitor.refuse(why);
         }
@@ -379,15 +379,15 @@ async fn work(
                 let back = monitor.removed_that_announced();
                 recheck_removed(monitor, broker, back).await?;
                 watch_queues(monitor, broker, Declaring::WhenMissing).await?;
-                monitor.attend(broker).await?;
+                monitor.record_contact(broker).await?;
                 monitor.rename(broker).await?;
                 monitor.agree(&mut formats, broker).await?;
-                if seal.keep(broker).await? == Sealing::ByAnother {
-                    monitor.refuse(sealing::OF_ANOTHER.to_owned());
+                if seal.keep(broker).await? == Sealing::OtherSecret {
+                    monitor.refuse(sealing::SEALED_WITH_OTHER_SECRET.to_owned());
                 }
                 // Reset the backoff only after a successful check, because a temporarily
                 // unavailable queue fails every check.
-                dialer.worked();
+                dialer.reset_backoff();
             }
         }
     }
@@ -442,14 +442,14 @@ enum Declaring {
 struct Queues {
     depths: Vec<(CounterName, u64)>,
     missing: Vec<CounterName>,
-    out_of_reach: Vec<CounterName>,
+    unavailable: Vec<CounterName>,
 }
 
 impl Queues {
     /// The counters that have a queue.
     fn existing(&self) -> Vec<CounterName> {
         let there = self.depths.iter().map(|(counter, _)| counter);
-        there.chain(&self.out_of_reach).cloned().collect()
+        there.chain(&self.unavailable).cloned().collect()
     }
 }
 
@@ -577,9 +577,9 @@ async fn inspect_queues(
     for counter in counters {
         let depth = match broker.depth(counter).await {
             // The queue exists, but its length is unknown for now; the others are still checked.
-            Err(error) if error.is_out_of_reach() => {
+            Err(error) if error.is_unavailable() => {
                 tracing::debug!(%error, %counter, "queue is temporarily unavailable");
-                queues.out_of_reach.push(counter.clone());
+                queues.unavailable.push(counter.clone());
                 continue;
             }
             depth => depth?,
@@ -626,7 +626,7 @@ impl Renaming {
 fn is_heard(nodes: &Nodes, name: &CounterName, since: Instant) -> bool {
     nodes.values().any(|sighting| {
         let node = &sighting.announcement;
-        let is_it = node.role == Role::Counter && node.name == name.as_str();
-        is_it && !node.is_unmet && sighting.seen_at >= since
+        let is_match = node.role == Role::Counter && node.name == name.as_str();
+        is_match && !node.is_unmet && sighting.seen_at >= since
     })
 }

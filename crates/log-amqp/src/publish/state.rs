@@ -92,7 +92,7 @@ pub(super) struct Publishing {
     /// Whether everything was declared since the start.
     pub declared: watch::Sender<bool>,
     /// When the queue monitor last had contact with the broker.
-    pub attended_at: watch::Sender<Instant>,
+    pub last_contact: watch::Sender<Instant>,
     /// The counters to whose queues batches are published.
     pub targets: watch::Sender<BTreeSet<CounterName>>,
     /// The counters that each partition's batches are published to.
@@ -130,25 +130,28 @@ impl Publishing {
         reached.insert(partition, counters.clone());
         let mut by_all = counters.clone();
         for partition in self.options.partitioning.all() {
-            let by_it = reached.get(&partition);
-            by_all.retain(|counter| by_it.is_some_and(|counters| counters.contains(counter)));
+            let by_partition = reached.get(&partition);
+            by_all
+                .retain(|counter| by_partition.is_some_and(|counters| counters.contains(counter)));
         }
         set(&self.status, |status| &mut status.reached, by_all);
     }
 
     /// Whether the last broker contact is so old that a partition may have moved to other counters
     /// since.
-    pub(super) fn was_away(&self, attended_at: Instant) -> bool {
+    pub(super) fn is_contact_stale(&self, last_contact: Instant) -> bool {
         self.is_coordinator
             && self.options.layout.is_some()
-            && attended_at.elapsed() > TIMERS.away_max
+            && last_contact.elapsed() > TIMERS.away_max
     }
 
     /// After a long loss of contact, waits until the queue monitor has checked the layout again.
-    pub(super) async fn attended(&self) {
+    pub(super) async fn wait_for_layout_check(&self) {
         // Does not fail: the sender lives as long as the publishers.
-        let mut attended_at = self.attended_at.subscribe();
-        let _ = attended_at.wait_for(|at| !self.was_away(*at)).await;
+        let mut last_contact = self.last_contact.subscribe();
+        let _ = last_contact
+            .wait_for(|at| !self.is_contact_stale(*at))
+            .await;
     }
 
     pub(crate) fn is_blocked(&self) -> bool {

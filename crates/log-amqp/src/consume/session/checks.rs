@@ -102,7 +102,7 @@ impl ConsumerSession {
             first: self.first,
             unnamed: self.is_unnamed(),
             generation,
-            is_of_another: sealing::inspect(broker).await? == Sealing::ByAnother,
+            sealed_with_other_secret: sealing::inspect(broker).await? == Sealing::OtherSecret,
         })
     }
 
@@ -116,15 +116,16 @@ impl ConsumerSession {
     ) -> Result<bool, BrokerError> {
         let is_consumed = is_consumed(broker, &self.name).await?;
         let is_due = checked.is_multiple_of(LOST_MARKER_CHECKS);
-        let is_told = is_due && broker.has(&Marker::Lost(self.name.clone())).await?;
-        Ok(is_consumed && !is_told && !self.is_unnamed())
+        let is_marked_lost = is_due && broker.has(&Marker::Lost(self.name.clone())).await?;
+        Ok(is_consumed && !is_marked_lost && !self.is_unnamed())
     }
 
     /// Whether a coordinator that does not name this counter may have acknowledged batches while
     /// the counter was away. This is reported at most once in an incarnation, because coordinators
     /// publish to a counter whose announcements they receive.
     fn is_unnamed(&self) -> bool {
-        !self.told && announcement::is_unnamed(&self.nodes.borrow(), &self.name, Instant::now())
+        !self.has_reported_history
+            && announcement::is_unnamed(&self.nodes.borrow(), &self.name, Instant::now())
     }
 
     /// Whether the counter has a `lost` or `removed` marker. No deliveries are consumed during this
@@ -134,7 +135,7 @@ impl ConsumerSession {
         broker: &Broker,
     ) -> Result<bool, BrokerError> {
         // Use a separate channel, because the request may be abandoned.
-        let mut own = broker.again();
+        let mut own = broker.with_own_channel();
         tokio::select! {
             biased;
             is_marked = self.has_marker(&mut own) => return is_marked,

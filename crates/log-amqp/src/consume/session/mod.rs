@@ -21,7 +21,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 
 use self::decoder::Decoder;
 use self::stream::{DeliveryStream, StreamItem, discarding};
-use super::flow::{Closed, Flow, Outbox, SessionItem, flowing, given_back};
+use super::flow::{Closed, Flow, Outbox, SessionItem, requeue_requested, wait_until_resumed};
 use super::peer_wait;
 use super::renewal::{self, Renewals};
 use super::startup::{Decision, decide};
@@ -71,7 +71,7 @@ enum End {
     /// An operator must intervene.
     Failed(DeliveryError),
     /// The store is out of space, so the unacknowledged deliveries are requeued.
-    GivenBack,
+    Requeued,
     /// The receiver of the deliveries was dropped.
     Dropped,
 }
@@ -111,7 +111,7 @@ pub(super) struct ConsumerSession {
     vanished: bool,
     first: bool,
     /// Whether this incarnation has sent `PossibleLoss` or `HistoryComplete` to the store.
-    told: bool,
+    has_reported_history: bool,
     /// Consecutive failures of broker operations.
     failure_log: FailureLog,
 }
@@ -128,7 +128,7 @@ pub(super) async fn run(
     let gone = session.outbox.clone();
     loop {
         tokio::select! {
-            round = flowing(&mut flow) => session.outbox.round = round,
+            round = wait_until_resumed(&mut flow) => session.outbox.round = round,
             () = gone.closed() => return,
         }
         let link = tokio::select! {
@@ -144,18 +144,18 @@ pub(super) async fn run(
         let end = tokio::select! {
             biased;
             // Poll this first, because a requeue request can also make the other branches finish.
-            () = given_back(&mut flow, round) => End::GivenBack,
+            () = requeue_requested(&mut flow, round) => End::Requeued,
             end = session.run_once(&mut broker, &mut dialer, &mut consuming) => end,
             () = gone.closed() => End::Dropped,
         };
         if let End::Broken(error) = &end {
             dialer.set_error(error);
         }
-        let goes_on = session.note_end(end).await;
+        let should_continue = session.note_end(end).await;
         session.status.send_modify(|status| {
             (status.connected, status.consuming) = (false, false);
         });
-        if !goes_on {
+        if !should_continue {
             drop(session);
             let ending = async {
                 gone.closed().await;
@@ -191,7 +191,7 @@ impl ConsumerSession {
             cancelled: false,
             vanished: false,
             first: true,
-            told: false,
+            has_reported_history: false,
             failure_log: FailureLog::default(),
         }
     }
@@ -200,8 +200,8 @@ impl ConsumerSession {
     async fn note_end(&mut self, end: End) -> bool {
         let counter = &self.name;
         match end {
-            End::Broken(error) if error.is_of_other_arguments() => {
-                let why = DeliveryError::Refused(error.against_settings());
+            End::Broken(error) if error.is_declaration_conflict() => {
+                let why = DeliveryError::Refused(error.explain_conflict());
                 let _ = self.outbox.send(SessionItem::Failed(why)).await;
                 return false;
             }
@@ -209,7 +209,7 @@ impl ConsumerSession {
                 // An unavailable queue still exists, so the consumer was cancelled because the
                 // queue's process stopped, which is no loss. If the queue was deleted after all, a
                 // later check finds it missing or finds the `lost` marker.
-                self.cancelled &= !error.is_out_of_reach();
+                self.cancelled &= !error.is_unavailable();
                 self.failure_log
                     .log_consuming(&error, counter, &self.options.prefix);
             }
@@ -232,7 +232,7 @@ impl ConsumerSession {
                 let _ = self.outbox.send(SessionItem::Failed(error)).await;
                 return false;
             }
-            End::GivenBack => {
+            End::Requeued => {
                 tracing::warn!(
                     %counter,
                     "store has no room: uncommitted deliveries return to the queue, and consuming \
@@ -257,11 +257,11 @@ impl ConsumerSession {
             Ok(here) => here,
             Err(error) => return error.into(),
         };
-        match self.settle(broker, &mut renewals, here).await {
+        match self.run_startup(broker, &mut renewals, here).await {
             Ok(stream) => {
                 let since = Instant::now();
                 let stream = consuming.insert(stream);
-                let isolated = cluster_probe::found_elsewhere(broker.again(), here);
+                let isolated = cluster_probe::wait_until_isolated(broker.with_own_channel(), here);
                 let names = broker.names.clone();
                 self.first = false;
                 self.cancelled = false;
@@ -275,7 +275,7 @@ impl ConsumerSession {
                     () = isolated => End::Lost,
                 };
                 if since.elapsed() >= LASTED_MIN {
-                    dialer.worked();
+                    dialer.reset_backoff();
                 }
                 end.or_stalled(&broker.window)
             }
@@ -284,7 +284,7 @@ impl ConsumerSession {
     }
 
     /// Runs the startup protocol, then starts to consume.
-    async fn settle(
+    async fn run_startup(
         &mut self,
         broker: &mut Broker,
         renewals: &mut Renewals,
@@ -301,7 +301,7 @@ impl ConsumerSession {
                 continue;
             }
             let decision = decide(&self.name, facts, store_status, peers.as_ref());
-            let keeps = decision.keeps(&facts);
+            let choice = decision.generation_choice(&facts);
             let may_create = decision.may_create();
             match decision {
                 Decision::Wait { replaced } => {
@@ -318,8 +318,8 @@ impl ConsumerSession {
                 Decision::Consume => {}
                 Decision::Adopt => broker.mark(&Marker::Replaced).await?,
                 Decision::Begin => {
-                    self.outbox.tell(Delivered::HistoryComplete).await?;
-                    self.told = true;
+                    self.outbox.commit_event(Delivered::HistoryComplete).await?;
+                    self.has_reported_history = true;
                 }
                 Decision::Lose { why, replaced } => {
                     // The missing state may be on a broker node that is currently unreachable.
@@ -327,12 +327,16 @@ impl ConsumerSession {
                     if replaced {
                         broker.mark(&Marker::Replaced).await?;
                     }
-                    self.outbox.tell(Delivered::PossibleLoss { why }).await?;
-                    (self.cancelled, self.vanished, self.told) = (false, false, true);
+                    self.outbox
+                        .commit_event(Delivered::PossibleLoss { why })
+                        .await?;
+                    (self.cancelled, self.vanished, self.has_reported_history) =
+                        (false, false, true);
                 }
             }
-            let kept = renewal::kept(keeps)?;
-            self.keep(kept.filter(|kept| !kept.is_placed)).await?;
+            let kept = renewal::kept(choice)?;
+            self.commit_generation(kept.filter(|kept| !kept.is_placed))
+                .await?;
             if !facts.generation.queue
                 && !bootstrap::create(broker, &self.name, Creation::Generation).await?
             {
@@ -342,7 +346,8 @@ impl ConsumerSession {
             self.note_started(true);
             // Commit a published generation only after declaring `started`. Without that marker,
             // the generation would indicate a replaced broker.
-            self.keep(kept.filter(|kept| kept.is_placed)).await?;
+            self.commit_generation(kept.filter(|kept| kept.is_placed))
+                .await?;
             // Without a generation, a broker node that lost its messages cannot be distinguished
             // from a healthy one.
             if self.first || facts.generation.last.is_none() {
@@ -414,9 +419,9 @@ impl ConsumerSession {
     }
 
     /// Sends the generation, if any, to the store and waits for the commit.
-    async fn keep(&self, kept: Option<KeptGeneration>) -> Result<(), Closed> {
+    async fn commit_generation(&self, kept: Option<KeptGeneration>) -> Result<(), Closed> {
         match kept {
-            Some(kept) => self.outbox.tell(Delivered::Generation(kept)).await,
+            Some(kept) => self.outbox.commit_event(Delivered::Generation(kept)).await,
             None => Ok(()),
         }
     }

@@ -57,7 +57,7 @@ impl ConsumerSession {
     /// startup facts must be read again.
     pub(super) async fn arrive(&mut self, broker: &mut Broker, facts: Facts) -> Result<bool, End> {
         let status = (self.store_status)();
-        if !facts.founded || facts.removed || facts.is_of_another {
+        if !facts.founded || facts.removed || facts.sealed_with_other_secret {
             return Ok(false);
         }
         let epoch = match self.restored().filter(|(own, _)| own.arriving) {
@@ -76,13 +76,17 @@ impl ConsumerSession {
                     self.hold_mark(RESTORED_EPOCH).await?;
                     require_everywhere(broker).await?;
                 }
-                Epoch(u128::from_be_bytes(generation_queue::draw()?.0))
+                Epoch(u128::from_be_bytes(
+                    generation_queue::random_generation()?.0,
+                ))
             }
             None if status.adopted && !facts.started && facts.founding && !facts.replaced => {
                 // This empty store waits for another store's history. Reporting a possible loss
                 // makes the reason visible, and does an empty store no harm.
                 let why = NOT_RESTORED.to_owned();
-                self.outbox.tell(Delivered::PossibleLoss { why }).await?;
+                self.outbox
+                    .commit_event(Delivered::PossibleLoss { why })
+                    .await?;
                 return Ok(true);
             }
             None => return Ok(false),
@@ -95,7 +99,10 @@ impl ConsumerSession {
 
     async fn hold_mark(&self, epoch: Epoch) -> Result<(), End> {
         let held = Arc::new(history_mark(epoch, Mark::Held));
-        Ok(self.outbox.tell(Delivered::Batches(vec![held])).await?)
+        Ok(self
+            .outbox
+            .commit_event(Delivered::Batches(vec![held]))
+            .await?)
     }
 
     /// Checks that the restored history may join the cluster, refusing history from another
@@ -214,8 +221,8 @@ fn refusal(own: &ServiceClaim, relation: &Relation, may_join: bool) -> Option<St
 /// Notifies every partition that it lacks history until a restored store has joined it.
 async fn require_everywhere(broker: &mut Broker) -> Result<(), BrokerError> {
     let options = Arc::clone(&broker.options);
-    let mut has_told_all = options.across_partitions.has_told_all.lock().await;
-    if !*has_told_all {
+    let mut has_notified_all = options.across_partitions.has_notified_all.lock().await;
+    if !*has_notified_all {
         let replicas = options
             .layout
             .iter()
@@ -225,7 +232,7 @@ async fn require_everywhere(broker: &mut Broker) -> Result<(), BrokerError> {
             .chain([&*options.prefix])
             .collect();
         require(broker, RESTORED_EPOCH, prefixes).await?;
-        *has_told_all = true;
+        *has_notified_all = true;
     }
     Ok(())
 }

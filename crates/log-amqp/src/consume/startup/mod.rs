@@ -6,7 +6,7 @@
 //! because even a queue that a check has just found may have been deleted since.
 
 use crate::identity::generation::QueueContent;
-use crate::identity::sealing::OF_ANOTHER;
+use crate::identity::sealing::SEALED_WITH_OTHER_SECRET;
 use crate::peers::{Nodes, Role, Sighting};
 use headcount_log::StoreStatus;
 use headcount_model::{CounterName, Generation};
@@ -35,7 +35,7 @@ pub(super) struct Facts {
     /// The content of the counter's generation queue.
     pub generation: QueueContent,
     /// Whether the cluster is sealed with a secret that this node does not have.
-    pub is_of_another: bool,
+    pub sealed_with_other_secret: bool,
 }
 
 /// What the announcements of the other counters show, after listening for long enough.
@@ -86,22 +86,24 @@ impl Decision {
     }
 
     /// Chooses the generation that the store commits after any loss report and before consuming.
-    pub(crate) fn keeps(&self, facts: &Facts) -> Keeps {
+    pub(crate) fn generation_choice(&self, facts: &Facts) -> GenerationChoice {
         let found = facts.generation;
         match self {
-            Self::Adopt => Keeps::New,
-            Self::Consume | Self::Begin if !found.queue => Keeps::New,
+            Self::Adopt => GenerationChoice::New,
+            Self::Consume | Self::Begin if !found.queue => GenerationChoice::New,
             // Take over the queue's generation. Otherwise the next connect would report the same
             // loss again if no renewal succeeds in between.
-            Self::Lose { .. } if !found.own => found.last.map_or(Keeps::New, Keeps::Present),
-            _ => Keeps::Own,
+            Self::Lose { .. } if !found.own => found
+                .last
+                .map_or(GenerationChoice::New, GenerationChoice::Present),
+            _ => GenerationChoice::Own,
         }
     }
 }
 
 /// Which generation a store uses when it starts consuming.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Keeps {
+pub(super) enum GenerationChoice {
     /// Keep the store's current generation, if any.
     Own,
     /// Take over this generation from the generation queue.
@@ -125,8 +127,8 @@ pub(super) fn decide(
              directory of a partition that has moved"
         ));
     }
-    if facts.is_of_another {
-        return Decision::Refuse(OF_ANOTHER.to_owned());
+    if facts.sealed_with_other_secret {
+        return Decision::Refuse(SEALED_WITH_OTHER_SECRET.to_owned());
     }
     if store_status.has_history() && !facts.started {
         return decide_on_younger_broker(name, facts, store_status);

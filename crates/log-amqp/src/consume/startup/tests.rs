@@ -36,11 +36,11 @@ const FOUNDED: Facts = Facts {
     cancelled: false,
     vanished: false,
     unnamed: false,
-    generation: FOUNDING_LIES,
-    is_of_another: false,
+    generation: BOOTSTRAP_MESSAGE,
+    sealed_with_other_secret: false,
 };
 /// The queue holds the message of the bootstrap.
-const FOUNDING_LIES: QueueContent = QueueContent {
+const BOOTSTRAP_MESSAGE: QueueContent = QueueContent {
     queue: true,
     own: false,
     founding: true,
@@ -267,7 +267,7 @@ fn a_removed_counter_stops() {
         };
         assert!(matches!(alone(removed, WHOLE), Decision::Refuse(_)));
         let sealed = Facts {
-            is_of_another: true,
+            sealed_with_other_secret: true,
             ..facts
         };
         assert!(matches!(alone(sealed, WHOLE), Decision::Refuse(why) if why.contains("sealed")));
@@ -361,7 +361,7 @@ fn a_whole_store_that_a_coordinator_does_not_name_is_told_of_what_it_may_lack() 
         unnamed: true,
         generation: QueueContent {
             own: true,
-            ..FOUNDING_LIES
+            ..BOOTSTRAP_MESSAGE
         },
         ..FOUNDED
     };
@@ -545,7 +545,7 @@ mod generation {
                 };
                 let decided = decision(facts, adopted);
                 assert_eq!(decided, Decision::Adopt, "{found:?} and {store_status:?}");
-                assert_eq!(decided.keeps(&facts), Keeps::New);
+                assert_eq!(decided.generation_choice(&facts), GenerationChoice::New);
             }
         }
     }
@@ -555,10 +555,13 @@ mod generation {
     /// that loss.
     #[test]
     fn the_first_generation_is_announced_where_nothing_lies() {
-        for (found, keeps) in [(NO_QUEUE, Keeps::New), (FOUNDING, Keeps::Own)] {
+        for (found, choice) in [
+            (NO_QUEUE, GenerationChoice::New),
+            (FOUNDING, GenerationChoice::Own),
+        ] {
             let facts = running(found);
             for decided in [decision(facts, NONE), Decision::Begin] {
-                assert_eq!(decided.keeps(&facts), keeps, "{decided:?}");
+                assert_eq!(decided.generation_choice(&facts), choice, "{decided:?}");
             }
         }
     }
@@ -575,13 +578,13 @@ mod generation {
             let facts = running(found);
             let lost = decision(facts, PLACED);
             assert_eq!(loses(&lost), Some(true));
-            let (store_status, again) = match lost.keeps(&facts) {
-                Keeps::Present(generation) => {
+            let (store_status, again) = match lost.generation_choice(&facts) {
+                GenerationChoice::Present(generation) => {
                     assert_eq!(Some(generation), last);
                     (PLACED, OWN)
                 }
-                Keeps::New => (ANNOUNCED, NO_MESSAGES),
-                Keeps::Own => panic!("{found:?}"),
+                GenerationChoice::New => (ANNOUNCED, NO_MESSAGES),
+                GenerationChoice::Own => panic!("{found:?}"),
             };
             assert_eq!(decision(running(again), store_status), Decision::Consume);
         }
@@ -634,7 +637,7 @@ mod generation {
                 first: bit(number, 9),
                 unnamed: false,
                 generation: FOUND[number as usize % FOUND.len()],
-                is_of_another: false,
+                sealed_with_other_secret: false,
             };
             let store_status = StoreStatus {
                 holds_position: bit(number, 10),
@@ -675,6 +678,6 @@ mod generation {
         };
         let lost = decision(facts, PLACED);
         assert!(matches!(lost, Decision::Lose { .. }), "{lost:?}");
-        assert_eq!(lost.keeps(&facts), Keeps::Own);
+        assert_eq!(lost.generation_choice(&facts), GenerationChoice::Own);
     }
 }
