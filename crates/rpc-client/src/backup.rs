@@ -9,10 +9,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::timeout;
 
-use crate::ClientError;
+use crate::address::{Address, Sent};
 use crate::counter::parts;
-use crate::node::{Address, RequestFailure, Sent, refused};
+use crate::failure::{RequestFailure, refused};
 use headcount_auth::ClusterSecret;
+use headcount_client::ClientError;
 use headcount_rpc::messages::{
     BACKUP_DONE_PATH, BACKUP_PATH, BACKUP_PLAN_PATH, BackupDone, BackupPlan, BackupRequest,
     Message, SECRET_FILE_NAME, SecretFile,

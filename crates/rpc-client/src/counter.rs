@@ -25,12 +25,14 @@ use reqwest::Response;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use crate::address::{ANSWER_GRACE, Address, Sent, decode};
+use crate::failure::RequestFailure;
 use crate::known::KnownCoverage;
-use crate::node::{Address, NodeClient, RequestFailure, Sent, decode};
+use crate::node::NodeClient;
 use crate::permits::{MOMENT, RequestPermits};
 use crate::proof::Authentication;
 use crate::query_batcher::{Batchers, Recipient};
-use crate::{ClientError, cause};
+use headcount_client::{ClientError, cause};
 use headcount_model::{CounterName, Growth, MeterQuestion, Requirement, Shape};
 use headcount_rpc::messages::{
     CONTAINS_PATH, COUNTS_PATH, CountsAnswers, CountsGroup, ERASURE_PATH, GROWTH_PATH,
@@ -42,9 +44,6 @@ use headcount_rpc::{
     ErasureReply, ErasureRequest, ListQuery, MeterQuery, Peer, Query, QueryError, ReadRequirement,
     Replica, SnapshotStream, Status, UsageQuery,
 };
-
-/// How long a counter may take to answer, in addition to the time that it may wait.
-pub(crate) const ANSWER_GRACE: Duration = Duration::from_secs(2);
 
 /// How long a request continues when its caller is gone, because another counter was faster.
 /// Cancelling it at once would cost its connection.
@@ -76,7 +75,7 @@ impl RemoteCounter {
         authentication: impl Into<Authentication>,
         client: &NodeClient,
     ) -> Result<Self, ClientError> {
-        let address = Address::new(&name, url, authentication.into(), client)?;
+        let address = Address::new(&name, url, authentication.into(), &client.pool)?;
         let batchers = Batchers::start(&address, Recipient::Counter, &client.supervisor);
         Ok(Self::with(name, address, batchers))
     }
@@ -93,8 +92,8 @@ impl RemoteCounter {
         client: &NodeClient,
     ) -> Result<Self, ClientError> {
         let authentication = authentication.into();
-        let address = Address::new(&name, url, authentication.clone(), client)?;
-        let node = Address::of(None, url, authentication, client)?;
+        let address = Address::new(&name, url, authentication.clone(), &client.pool)?;
+        let node = Address::of(None, url, authentication, &client.pool)?;
         let start = || Batchers::start(&node, Recipient::Node, &client.supervisor);
         Ok(Self::with(name, address, client.batchers.of(url, start)))
     }

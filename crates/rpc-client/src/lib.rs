@@ -8,12 +8,15 @@
     allow(clippy::disallowed_methods, reason = "tests spawn tasks directly")
 )]
 
+mod address;
 mod backup;
 mod counter;
+mod failure;
 mod known;
 mod loss;
 mod node;
 mod permits;
+mod pool;
 mod proof;
 mod query_batcher;
 #[cfg(test)]
@@ -24,5 +27,3 @@ pub use counter::RemoteCounter;
 pub use loss::LossClient;
 pub use node::NodeClient;
 pub use proof::Authentication;
-
-use headcount_client::{ClientError, cause};

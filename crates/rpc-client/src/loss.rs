@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::ClientError;
-use crate::node::{Address, Sent, refused};
+use crate::address::{Address, Sent};
+use crate::failure::refused;
 use headcount_auth::ClusterSecret;
+use headcount_client::ClientError;
 use headcount_rpc::messages::{LOSS_PATH, LossPlan, LossReceipt, LossRequest, Message};
 
 /// Timeout for making a plan, or accepting one.

@@ -11,8 +11,8 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout_at};
 
-use crate::counter::ANSWER_GRACE;
-use crate::node::RequestFailure;
+use crate::address::ANSWER_GRACE;
+use crate::failure::RequestFailure;
 use headcount_rpc::QueryError;
 use headcount_telemetry as telemetry;
 

@@ -5,7 +5,7 @@
 use reqwest::header::{HeaderValue, WWW_AUTHENTICATE};
 use reqwest::{Response, StatusCode};
 
-use crate::node::RequestFailure;
+use crate::failure::RequestFailure;
 use headcount_auth::{ANSWER_HEADER, Asker, ClusterSecret, Exchange, RequestHead};
 
 /// How requests to a node prove that they come from its cluster.

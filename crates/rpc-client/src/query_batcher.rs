@@ -13,8 +13,8 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::counter::ANSWER_GRACE;
-use crate::node::{Address, RequestFailure, Sent};
+use crate::address::{ANSWER_GRACE, Address, Sent};
+use crate::failure::RequestFailure;
 use headcount_model::CounterName;
 use headcount_rpc::messages::{
     COUNTS_PATH, CountsAnswers, CountsGroup, GROUP_EPOCHS_MAX, GROUP_QUERIES_MAX,

@@ -1,0 +1,268 @@
+//! Sends HTTP requests to the address of one node.
+//!
+//! Invariant: every request ends in time, and takes no more memory than allowed. An answer to a
+//! signed request is accepted only if it is signed too: whoever took over the address of a node can
+//! neither answer for it nor learn the secret. All requests between nodes may be repeated.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
+use reqwest::{RequestBuilder, Response, Url};
+use serde::Deserialize;
+
+use crate::failure::RequestFailure;
+use crate::pool::ConnectionPool;
+use crate::proof::{Answered, Authentication, Proof};
+use headcount_auth::{BODY_HEADER, ClusterSecret, Exchange, RequestHead, body_hash};
+use headcount_client::{ClientError, NodeUrl, cause};
+use headcount_model::CounterName;
+use headcount_rpc::QueryError;
+use headcount_rpc::messages::{BUSY_PROBLEM, COUNTER_HEADER, Message, STORE_PROBLEM};
+
+/// How long a counter may take to answer, in addition to the time that it may wait.
+pub(crate) const ANSWER_GRACE: Duration = Duration::from_secs(2);
+
+/// Maximum bytes of a response, except of snapshots: room for a position of half a million epochs.
+const ANSWER_BYTES_MAX: usize = 64 << 20;
+
+/// Maximum bytes of an error response that are read.
+const PROBLEM_BYTES_MAX: usize = 64 * 1024;
+
+/// The status of a response that denies a request.
+const UNAUTHORIZED: u16 = 401;
+
+/// How often a denied request is signed again: for the challenge of a node that was started again,
+/// and because other requests of this process may have overtaken it.
+const SIGNED_AGAIN_MAX: usize = 3;
+
+/// A request to send.
+#[derive(Debug, Clone)]
+pub(crate) enum Sent {
+    Get,
+    Post(Bytes),
+}
+
+/// The address of one node, and the headers of requests to it; cheap to clone.
+#[derive(Debug, Clone)]
+pub(crate) struct Address {
+    inner: Arc<Inner>,
+}
+
+#[derive(Debug)]
+struct Inner {
+    http: reqwest::Client,
+    base: Url,
+    /// The counter that is meant; `None` for whatever node is there.
+    name: Option<HeaderValue>,
+    proof: Proof,
+}
+
+impl Address {
+    /// The address of the counter `name`.
+    pub(crate) fn new(
+        name: &CounterName,
+        url: &str,
+        authentication: Authentication,
+        pool: &ConnectionPool,
+    ) -> Result<Self, ClientError> {
+        let name = HeaderValue::from_str(name.as_str());
+        let name = name.map_err(|_| ClientError::Url(url.to_owned()))?;
+        // Only what a person types may lack the scheme.
+        NodeUrl::parse_with_scheme(url)?;
+        Self::of(Some(name), url, authentication, pool)
+    }
+
+    /// The address that an operator names.
+    pub(crate) fn of_operator(
+        url: &str,
+        secret: Option<&ClusterSecret>,
+    ) -> Result<Self, ClientError> {
+        if secret.is_some() && NodeUrl::parse(url)?.has_login() {
+            return Err(ClientError::PasswordWithSecret);
+        }
+        let pool = ConnectionPool::new(None)?;
+        Self::of(None, url, secret.cloned().into(), &pool)
+    }
+
+    /// The address of the counter `name`, or of whatever node is there.
+    pub(crate) fn of(
+        name: Option<HeaderValue>,
+        url: &str,
+        authentication: Authentication,
+        pool: &ConnectionPool,
+    ) -> Result<Self, ClientError> {
+        let NodeUrl { base, socket } = NodeUrl::parse(url)?;
+        let http = pool.client(socket.as_deref())?;
+        Ok(Self {
+            inner: Arc::new(Inner {
+                http,
+                base,
+                name,
+                proof: Proof::new(authentication),
+            }),
+        })
+    }
+
+    /// Sends a request and decodes the response, which must arrive within `timeout`.
+    pub(crate) async fn ask<A: Message>(
+        &self,
+        path: &str,
+        sent: Sent,
+        timeout: Duration,
+    ) -> Result<A, RequestFailure> {
+        decode(&self.fetch(path, sent, timeout).await?)
+    }
+
+    /// Sends a request and reads the body of the response, all within `timeout`.
+    pub(crate) async fn fetch(
+        &self,
+        path: &str,
+        sent: Sent,
+        timeout: Duration,
+    ) -> Result<Bytes, RequestFailure> {
+        let asked = async {
+            let mut answered = self.send(path, sent).await?;
+            let body = gather(&mut answered.response, ANSWER_BYTES_MAX).await?;
+            answered.check(Some(&body))?;
+            Ok(body)
+        };
+        tokio::time::timeout(timeout, asked)
+            .await
+            .unwrap_or(Err(RequestFailure::TimedOut))
+    }
+
+    /// Sends a request. Returns the response, whose body is streamed, once its head has arrived.
+    pub(crate) async fn open(&self, path: &str, sent: Sent) -> Result<Response, RequestFailure> {
+        let answered = self.send(path, sent).await?;
+        answered.check(None)?;
+        Ok(answered.response)
+    }
+
+    /// Sends a request until it is not denied for its challenge. Returns the response once its head
+    /// has arrived, if it reports success.
+    async fn send(&self, path: &str, sent: Sent) -> Result<Answered, RequestFailure> {
+        let mut signed_again = 0;
+        loop {
+            let answered = self.send_once(path, &sent).await?;
+            let status = answered.response.status();
+            if status.is_success() {
+                return Ok(answered);
+            }
+            let proof = &self.inner.proof;
+            if signed_again == SIGNED_AGAIN_MAX || !proof.learn(&answered.response) {
+                return Err(refusal(answered.response, proof.is_some()).await);
+            }
+            signed_again += 1;
+        }
+    }
+
+    async fn send_once(&self, path: &str, sent: &Sent) -> Result<Answered, RequestFailure> {
+        let (request, exchange) = self.request(path, sent)?;
+        let (response, exchange) = match request.send().await {
+            // The node closed the connection, after it was idle for too long or because of a
+            // restart, while the request was sent.
+            Err(error) if error.is_request() && !error.is_connect() && !error.is_timeout() => {
+                let (request, exchange) = self.request(path, sent)?;
+                (request.send().await, exchange)
+            }
+            other => (other, exchange),
+        };
+        let response = response.map_err(|error| RequestFailure::unreachable(cause(&error)))?;
+        Ok(Answered { response, exchange })
+    }
+
+    /// Builds a request, and signs it if the node can check that.
+    fn request(
+        &self,
+        path: &str,
+        sent: &Sent,
+    ) -> Result<(RequestBuilder, Option<Exchange>), RequestFailure> {
+        let inner = &self.inner;
+        let url = inner.base.join(path.trim_start_matches('/'));
+        let url = url.map_err(|error| RequestFailure::unreachable(error.to_string()))?;
+        let (method, mut request, body) = match sent {
+            Sent::Get => ("GET", inner.http.get(url), None),
+            Sent::Post(body) => {
+                let request = inner.http.post(url).body(body.clone());
+                let request = request.header(CONTENT_TYPE, "application/json");
+                ("POST", request, Some(body))
+            }
+        };
+        if let Some(name) = &inner.name {
+            request = request.header(COUNTER_HEADER, name.clone());
+        }
+        let hash = match (&inner.proof, body) {
+            (Proof::Signature(_), Some(body)) => body_hash(body),
+            _ => String::new(),
+        };
+        let (authorization, exchange) = inner.proof.give(&RequestHead {
+            method,
+            target: path,
+            counter: inner.name.as_ref().map_or(b"", |name| name.as_bytes()),
+            body: hash.as_bytes(),
+        });
+        if !hash.is_empty() {
+            request = request.header(BODY_HEADER, hash);
+        }
+        if let Some(authorization) = authorization {
+            request = request.header(AUTHORIZATION, authorization);
+        }
+        Ok((request, exchange))
+    }
+}
+
+/// Decodes the body of a response.
+pub(crate) fn decode<A: Message>(body: &[u8]) -> Result<A, RequestFailure> {
+    A::decode(body).map_err(|error| {
+        RequestFailure::unreachable(format!("the response can't be decoded: {error}"))
+    })
+}
+
+/// Problem details (RFC 9457), decoded from a response.
+#[derive(Deserialize)]
+struct Problem {
+    #[serde(rename = "type")]
+    kind: String,
+    detail: String,
+}
+
+async fn refusal(mut response: Response, has_secret: bool) -> RequestFailure {
+    let status = response.status().as_u16();
+    let body = match gather(&mut response, PROBLEM_BYTES_MAX).await {
+        Ok(body) => body,
+        Err(failure) => return failure,
+    };
+    let problem: Option<Problem> = serde_json::from_slice(&body).ok();
+    match problem {
+        Some(problem) if problem.kind == BUSY_PROBLEM => RequestFailure::Answer(QueryError::Busy),
+        Some(problem) if problem.kind == STORE_PROBLEM => {
+            RequestFailure::Answer(QueryError::Store(problem.detail))
+        }
+        _ if status == UNAUTHORIZED => RequestFailure::unreachable(if has_secret {
+            "it rejects this node's cluster secret"
+        } else {
+            "it requires the cluster's secret; name its file in cluster-secret-file"
+        }),
+        Some(problem) => {
+            RequestFailure::unreachable(format!("HTTP status {status}: {}", problem.detail))
+        }
+        None => RequestFailure::unreachable(format!("HTTP status {status}")),
+    }
+}
+
+/// Reads a body of at most `bytes_max`.
+async fn gather(response: &mut Response, bytes_max: usize) -> Result<Bytes, RequestFailure> {
+    let mut body = BytesMut::new();
+    loop {
+        match response.chunk().await {
+            Ok(Some(part)) if body.len() + part.len() > bytes_max => {
+                return Err(RequestFailure::unreachable("the response is too long"));
+            }
+            Ok(Some(part)) => body.extend_from_slice(&part),
+            Ok(None) => return Ok(body.freeze()),
+            Err(error) => return Err(RequestFailure::unreachable(cause(&error))),
+        }
+    }
+}
