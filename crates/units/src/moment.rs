@@ -2,45 +2,41 @@
 //!
 //! Invariant: a text means the same moment on every machine: without an offset it is in UTC.
 
-use jiff::civil::Date;
+use jiff::civil::{DateTime, Time};
+use jiff::fmt::temporal::Pieces;
+use jiff::tz::Offset;
+
+const UNIX_EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
 /// Parses `2027-06-01`, which is the beginning of that day, or `2027-06-01T12:30:00+02:00`, where
 /// seconds and offset may be missing. Returns whole seconds since the Unix epoch.
 #[must_use]
 pub fn moment(text: &str) -> Option<i64> {
-    let (date, time) = text.split_once(['T', 't', ' ']).unwrap_or((text, "00:00"));
-    let (time, zone) = time.split_at(time.find(['Z', 'z', '+', '-']).unwrap_or(time.len()));
-    let offset = match zone.split_at_checked(1) {
-        None | Some(("Z" | "z", "")) => 0,
-        Some(("+", offset)) => seconds_of(offset)?,
-        Some(("-", offset)) => -seconds_of(offset)?,
-        Some(_) => return None,
-    };
-    Some(start_of(date)? + seconds_of(time)? - offset)
+    // jiff also accepts `20270601`, which could be a duration without its unit, and a suffix such
+    // as `[Europe/Berlin]`, which would be ignored here.
+    if text.find('-') != Some("YYYY".len()) || text.contains('[') {
+        return None;
+    }
+    let text = zero_fractions(text)?;
+    let pieces = Pieces::parse(&text).ok()?;
+    let time = pieces.time().unwrap_or(Time::midnight());
+    let offset = pieces.to_numeric_offset().unwrap_or(Offset::UTC);
+    // Civil arithmetic, because a `Timestamp` cannot hold the last day of the year 9999.
+    let local = pieces.date().to_datetime(time).duration_since(UNIX_EPOCH);
+    Some(local.as_secs() - i64::from(offset.seconds()))
 }
 
-/// The Unix time at which a date begins in UTC.
-fn start_of(date: &str) -> Option<i64> {
-    let (year, rest) = date.split_once('-')?;
-    let (month, day) = rest.split_once('-')?;
-    let (year, month, day) = (number(year, 4)?, number(month, 2)?, number(day, 2)?);
-    let date = Date::new(year as i16, month as i8, day as i8).ok()?;
-    Some(date.duration_since(Date::constant(1970, 1, 1)).as_secs())
-}
-
-/// The whole seconds in `12:30`, `12:30:00` or `12:30:00.000`.
-fn seconds_of(time: &str) -> Option<i64> {
-    let (hour, rest) = time.split_once(':')?;
-    let (minute, rest) = rest.split_once(':').unwrap_or((rest, "00"));
-    let (second, fraction) = rest.split_once('.').unwrap_or((rest, "0"));
-    number(fraction, fraction.len())?;
-    let (hour, minute, second) = (number(hour, 2)?, number(minute, 2)?, number(second, 2)?);
-    (hour < 24 && minute < 60 && second < 60).then_some((hour * 60 + minute) * 60 + second)
-}
-
-fn number(text: &str, digits: usize) -> Option<i64> {
-    let fits = text.len() == digits && text.bytes().all(|byte| byte.is_ascii_digit());
-    text.parse().ok().filter(|_| fits)
+/// Replaces each fraction of a second with `.0`. RFC 3339 allows any number of digits, whereas jiff
+/// allows nine. Returns `None` if a fraction has no digits.
+fn zero_fractions(text: &str) -> Option<String> {
+    let is_digit = |c: char| c.is_ascii_digit();
+    let mut parts = text.split(['.', ',']);
+    let mut zeroed = parts.next()?.to_owned();
+    for part in parts {
+        zeroed.push_str(".0");
+        zeroed.push_str(part.strip_prefix(is_digit)?.trim_start_matches(is_digit));
+    }
+    Some(zeroed)
 }
 
 #[cfg(test)]
@@ -76,6 +72,54 @@ mod tests {
             "2027-06-01T24:00",
             "2027-06-01T12:00Zé",
             "2027-06-01 12:00 CET",
+        ] {
+            assert_eq!(moment(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn edges_of_the_format_and_of_the_calendar_are_valid() {
+        for (text, seconds) in [
+            ("0000-01-01", -62_167_219_200),
+            ("0000-01-01T00:00+23:59", -62_167_305_540),
+            ("9999-12-31T23:59:59Z", 253_402_300_799),
+            ("9999-12-31T23:59:59-23:59", 253_402_387_139),
+            ("1969-12-31T23:59:59.9Z", -1),
+            ("1970-01-01t00:01z", 60),
+            ("1970-01-01 00:01-00:00", 60),
+            ("1970-01-01T00:00:01.999999999999999999", 1),
+            ("1970-01-01T00:00+00:00:30", -30),
+            ("1970-01-01T00:00:01.9-00:00:30.9", 31),
+        ] {
+            assert_eq!(moment(text), Some(seconds), "{text}");
+        }
+    }
+
+    #[test]
+    fn short_forms_and_leap_seconds_are_valid() {
+        for (text, seconds) in [
+            ("1970-01-01T01", 3600),
+            ("1970-01-01T02:00+0100", 3600),
+            ("1970-01-01T02:00:00,5+01", 3600),
+            ("1970-01-01T23:59:60Z", 86_399),
+        ] {
+            assert_eq!(moment(text), Some(seconds), "{text}");
+        }
+    }
+
+    #[test]
+    fn ambiguous_and_incomplete_texts_are_refused() {
+        for text in [
+            "20270601",
+            "1811808000",
+            "-002027-06-01",
+            "2027-06-01T12:00[Europe/Berlin]",
+            "2027-06-01Z",
+            "2027-06-01T",
+            "2027-06-01T12:30.5",
+            "2027-06-01T12:30:00.",
+            "2027-06-01T12:30:00.1.2",
+            "2027-06-01T12:30+",
         ] {
             assert_eq!(moment(text), None, "{text}");
         }
