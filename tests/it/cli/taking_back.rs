@@ -248,6 +248,11 @@ fn other_commands_tell_of_an_erased_tenant() {
     );
     let skipped = user.fails("load rows --skip-invalid", "line 3: tenant is erased");
     assert!(skipped.stdout.contains("300 rejected"), "{skipped:?}");
+    let added = user.fails("add a 1", "is erased").stderr;
+    for stderr in [&added, &stopped, &skipped.stderr] {
+        let hints = stderr.matches("headcount erase --reopen").count();
+        assert_eq!(hints, 1, "{stderr}");
+    }
     assert!(user.types("usage a", "").stderr.contains("is erased"));
     assert!(user.ok("usage a --json").contains("\"erased\":true"));
     assert!(!user.ok("usage b --json").contains("erased"));
