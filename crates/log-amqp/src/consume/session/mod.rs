@@ -321,18 +321,7 @@ impl ConsumerSession {
                     self.outbox.commit_event(Delivered::HistoryComplete).await?;
                     self.has_reported_history = true;
                 }
-                Decision::Lose { why, replaced } => {
-                    // The missing state may be on a broker node that is currently unreachable.
-                    cluster_probe::refuse_isolated(broker).await?;
-                    if replaced {
-                        broker.mark(&Marker::Replaced).await?;
-                    }
-                    self.outbox
-                        .commit_event(Delivered::PossibleLoss { why })
-                        .await?;
-                    (self.cancelled, self.vanished, self.has_reported_history) =
-                        (false, false, true);
-                }
+                Decision::Lose { why, replaced } => self.report_loss(broker, why, replaced).await?,
             }
             let kept = renewal::kept(choice)?;
             self.commit_generation(kept.filter(|kept| !kept.is_placed))
@@ -360,6 +349,25 @@ impl ConsumerSession {
                 Err(error) => self.note_vanished(error).await?,
             }
         }
+    }
+
+    /// Declares the `replaced` marker if requested, then has the store commit a possible loss.
+    async fn report_loss(
+        &mut self,
+        broker: &mut Broker,
+        why: String,
+        replaced: bool,
+    ) -> Result<(), End> {
+        // The missing state may be on a broker node that is currently unreachable.
+        cluster_probe::refuse_isolated(broker).await?;
+        if replaced {
+            broker.mark(&Marker::Replaced).await?;
+        }
+        self.outbox
+            .commit_event(Delivered::PossibleLoss { why })
+            .await?;
+        (self.cancelled, self.vanished, self.has_reported_history) = (false, false, true);
+        Ok(())
     }
 
     /// Returns once the session must stop consuming. Must run concurrently with [`Self::forward`],
