@@ -79,7 +79,7 @@ impl Shutdown {
 
     /// The exit status of a task that can no longer append. After a fatal error the task ends
     /// normally, because that error was already reported.
-    pub(crate) fn without_log(&self) -> Ended {
+    pub(crate) fn task_exit(&self) -> Ended {
         if self.is_fatal() {
             Ended::Done
         } else {
@@ -107,7 +107,7 @@ impl Shutdown {
     }
 
     /// Resolves once shutdown was requested or there was a fatal error.
-    pub(crate) async fn over(&self) {
+    pub(crate) async fn stopping(&self) {
         let mut stages = self.0.subscribe();
         let _ = stages.wait_for(|stage| *stage != Stage::Running).await;
     }
@@ -121,7 +121,7 @@ mod tests {
     async fn the_first_reason_stays() {
         let shutdown = Shutdown::new();
         shutdown.close();
-        shutdown.over().await;
+        shutdown.stopping().await;
         assert!(!shutdown.is_fatal());
         let cloned = Fatal::Cloned { seen: 2, handed: 1 };
         shutdown.fail(cloned.clone());

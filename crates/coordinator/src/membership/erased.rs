@@ -113,7 +113,7 @@ impl KnownErased {
         if !self.lacks_some_of(member) {
             return Ok(());
         }
-        let _asked = Asked(member, member.erased_digest.load(Ordering::Relaxed));
+        let _clear_digest = ClearDigestOnDrop(member, member.erased_digest.load(Ordering::Relaxed));
         let listed = erased_tenants(&*member.replica).await?;
         self.add(listed.iter().cloned().collect());
         self.note_included(listed.digest());
@@ -122,9 +122,9 @@ impl KnownErased {
 }
 
 /// Clears a counter's `erased_digest` on drop, unless an answer has changed it meanwhile.
-struct Asked<'a>(&'a Member, u64);
+struct ClearDigestOnDrop<'a>(&'a Member, u64);
 
-impl Drop for Asked<'_> {
+impl Drop for ClearDigestOnDrop<'_> {
     fn drop(&mut self) {
         let Self(member, digest) = *self;
         let relaxed = Ordering::Relaxed;

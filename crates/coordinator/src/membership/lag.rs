@@ -19,7 +19,7 @@ pub(crate) struct LagClock {
     /// The number of batches that the counter has applied.
     applied: u64,
     /// The lag that the counter last reported, in milliseconds.
-    told_ms: u64,
+    reported_ms: u64,
     /// When the current value of `applied` was first seen.
     since: Option<Instant>,
     /// Whether the counter fell behind and has not caught up since.
@@ -39,7 +39,7 @@ impl LagClock {
         if self.since.is_none() || status.applied != self.applied {
             (self.applied, self.since) = (status.applied, Some(now));
         }
-        self.told_ms = status.lag_ms;
+        self.reported_ms = status.lag_ms;
     }
 
     /// The lag at `now`, in milliseconds. `waits_since` is when the counter's queue became
@@ -47,11 +47,10 @@ impl LagClock {
     pub(crate) fn lag_ms(&self, waits_since: Option<Instant>, now: Instant) -> Option<u64> {
         match (waits_since, self.since) {
             (None, None) => None,
-            (None, Some(_)) => Some(self.told_ms),
+            (None, Some(_)) => Some(self.reported_ms),
             (Some(waits), since) => {
-                let stands_still =
-                    now.duration_since(since.map_or(waits, |since| since.max(waits)));
-                Some(self.told_ms.max(stands_still.as_millis() as u64))
+                let stalled_for = now.duration_since(since.map_or(waits, |since| since.max(waits)));
+                Some(self.reported_ms.max(stalled_for.as_millis() as u64))
             }
         }
     }

@@ -19,11 +19,11 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// time out after a second or less.
 const STATUS_WAIT: Duration = Duration::from_millis(250);
 /// Replaces `STATUS_WAIT` for a counter that failed the last maintenance poll.
-const STATUS_AGAIN_WAIT: Duration = Duration::from_millis(40);
+const SILENT_STATUS_WAIT: Duration = Duration::from_millis(40);
 
 /// Evidence, from one of its answers, that a counter's current incarnation covers the floor.
 #[derive(Clone)]
-pub(crate) struct KnownLife {
+pub(crate) struct KnownIncarnation {
     /// The `Floor::number` of the floor that was covered.
     pub floor: u64,
     /// The state that the answer described. Later answers name only the epochs that changed since.
@@ -36,7 +36,7 @@ pub(crate) struct KnownLife {
 pub(crate) struct Member {
     pub name: String,
     pub replica: Arc<dyn Replica>,
-    known: Mutex<Option<KnownLife>>,
+    known: Mutex<Option<KnownIncarnation>>,
     /// The last comparison of the counter's position with the floor. Locked while pages of cold
     /// epochs are fetched.
     pub comparison: tokio::sync::Mutex<Option<Comparison>>,
@@ -64,7 +64,7 @@ impl Member {
 
     /// The incarnation in which the counter covered the floor. Within an incarnation a position
     /// only grows, so the counter continues to cover the floor.
-    pub(crate) fn known(&self) -> Option<KnownLife> {
+    pub(crate) fn known(&self) -> Option<KnownIncarnation> {
         self.known.lock().clone()
     }
 
@@ -72,7 +72,7 @@ impl Member {
     /// the floor.
     pub(crate) fn note(&self, coverage: &Coverage, floor: &Floor) {
         if coverage.has_batches() {
-            *self.known.lock() = Some(KnownLife {
+            *self.known.lock() = Some(KnownIncarnation {
                 floor: floor.number,
                 revision: coverage.revision(),
                 beyond_floor: Arc::new(coverage.covered.clone()),
@@ -95,7 +95,7 @@ impl Member {
     pub(crate) async fn status(&self) -> Result<Status, QueryError> {
         let silence = self.silence.lock().clone();
         match silence {
-            Some(error) => self.status_within(STATUS_AGAIN_WAIT, error).await,
+            Some(error) => self.status_within(SILENT_STATUS_WAIT, error).await,
             None => self.status_within(STATUS_WAIT, too_slow()).await,
         }
     }

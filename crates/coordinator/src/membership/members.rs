@@ -161,7 +161,7 @@ impl Members {
     /// Whether one of `counters` received every batch that a former counter's queue may hold. A
     /// coordinator that missed the move, and has since been forgotten, published nothing to the new
     /// counters.
-    pub(crate) fn stand_for_former(&self, counters: &BTreeSet<&str>) -> bool {
+    pub(crate) fn includes_senior_replica(&self, counters: &BTreeSet<&str>) -> bool {
         let (members, former) = (self.member_set(), self.former.lock());
         let (named, all) = (
             members.configured.len(),

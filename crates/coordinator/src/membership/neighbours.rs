@@ -73,7 +73,7 @@ pub(crate) enum MayCome {
     /// This node has not received announcements for long enough.
     ListeningTooShort {
         /// The remaining time.
-        yet: Duration,
+        remaining: Duration,
     },
 }
 
@@ -95,11 +95,11 @@ impl fmt::Display for MayCome {
                 "{name} (release {release}) does not report its epoch and may still append it. \
                  Upgrade or stop it, and make a new plan {secs} s later"
             ),
-            Self::ListeningTooShort { yet } => write!(
+            Self::ListeningTooShort { remaining } => write!(
                 f,
                 "this coordinator has not received announcements for long enough to presume the \
                  coordinator of that epoch gone; make a new plan in {} s",
-                yet.as_secs() + 1
+                remaining.as_secs() + 1
             ),
         }
     }
@@ -140,7 +140,7 @@ impl Neighbours {
 
     /// The name of a coordinator that announced itself in the last [`SILENCE_MAX`] and that appends
     /// batches without a copy for `counter`.
-    pub(crate) fn passes_by(&self, counter: &str) -> Option<&str> {
+    pub(crate) fn not_publishing_to(&self, counter: &str) -> Option<&str> {
         let misses = |reaches: &Vec<String>| !reaches.iter().any(|name| name == counter);
         let mut passing = self
             .coordinators()
@@ -163,10 +163,10 @@ impl Neighbours {
             let now = Instant::now();
             (now, now)
         });
-        let is_there = |node: &&Neighbour| node.seen_at + TIMERS.gone_after > now;
+        let is_alive = |node: &&Neighbour| node.seen_at + TIMERS.gone_after > now;
         let appends = |of: Option<Epoch>| {
-            let mut there = self.nodes.iter().filter(is_there);
-            there.find(|node| node.role == NeighbourRole::Appends(of))
+            let mut alive = self.nodes.iter().filter(is_alive);
+            alive.find(|node| node.role == NeighbourRole::Appends(of))
         };
         if let Some(Neighbour { url, .. }) = appends(Some(epoch)) {
             return Some(MayCome::Announced { url: url.clone() });
@@ -177,8 +177,8 @@ impl Neighbours {
                 release: release.clone(),
             });
         }
-        let yet = (since + TIMERS.gone_after).saturating_duration_since(now);
-        (!yet.is_zero()).then_some(MayCome::ListeningTooShort { yet })
+        let remaining = (since + TIMERS.gone_after).saturating_duration_since(now);
+        (!remaining.is_zero()).then_some(MayCome::ListeningTooShort { remaining })
     }
 
     /// A node that cannot read a batch of format `version` and would halt at it.
@@ -268,12 +268,17 @@ mod tests {
     fn who_has_not_listened_for_a_minute_takes_nobody_for_gone() {
         let (clock, mut neighbours) = (clock(), Neighbours::default());
         let deaf = Neighbours::default().may_come(OTHER);
-        assert_eq!(deaf, Some(MayCome::ListeningTooShort { yet: SILENCE_MAX }));
+        assert_eq!(
+            deaf,
+            Some(MayCome::ListeningTooShort {
+                remaining: SILENCE_MAX
+            })
+        );
         clock.hear(&mut neighbours, 5, 64, &[]);
-        let yet = Duration::from_secs(1);
+        let remaining = Duration::from_secs(1);
         assert_eq!(
             neighbours.may_come(OTHER),
-            Some(MayCome::ListeningTooShort { yet })
+            Some(MayCome::ListeningTooShort { remaining })
         );
         clock.hear(&mut neighbours, 65, 65, &[]);
         assert_eq!(neighbours.may_come(OTHER), None);
@@ -371,9 +376,9 @@ mod tests {
         });
         let mut neighbours = Neighbours::default();
         neighbours.note(OWN, vec![unknown.clone(), reaching]);
-        assert_eq!(neighbours.passes_by("b"), None);
-        assert_eq!(neighbours.passes_by("c"), Some("k2"));
+        assert_eq!(neighbours.not_publishing_to("b"), None);
+        assert_eq!(neighbours.not_publishing_to("c"), Some("k2"));
         neighbours.note(OWN, vec![unknown, gone]);
-        assert_eq!(neighbours.passes_by("c"), None);
+        assert_eq!(neighbours.not_publishing_to("c"), None);
     }
 }

@@ -66,8 +66,8 @@ impl QueuePlacement {
                 "a policy sets {} for a queue of {counter}: the broker drops messages or delivers \
                  them too late, and items can be missing in answers that are called exact. \
                  Exclude {} from that policy",
-                named(&self.harmful_settings),
-                named(&self.queues)
+                join_names(&self.harmful_settings),
+                join_names(&self.queues)
             )
         })
     }
@@ -85,7 +85,7 @@ impl QueuePlacement {
 
     /// A majority of the members is not online: the queue neither accepts nor delivers messages.
     fn stuck_warning(&self, counter: &str) -> String {
-        let missing = named(self.members.difference(&self.online));
+        let missing = join_names(self.members.difference(&self.online));
         let prefix = self.queue.split(".items.").next().unwrap_or_default();
         format!(
             "{} of {} members of {} answer, which is no majority: the queue neither accepts nor \
@@ -110,8 +110,8 @@ impl QueuePlacement {
             .partition(|node| self.running.contains(*node));
         let queues: Vec<String> = self.queues.iter().map(|queue| escaped(queue)).collect();
         // A node that is down can't be given a member.
-        let some = if running.is_empty() { down } else { running };
-        let commands = some.into_iter().take(wanted - members).map(|node| {
+        let candidates = if running.is_empty() { down } else { running };
+        let commands = candidates.into_iter().take(wanted - members).map(|node| {
             format!(
                 "rabbitmq-queues grow {node} all --vhost-pattern '^{}$' --queue-pattern '^({})$'",
                 escaped(&self.vhost),
@@ -123,7 +123,7 @@ impl QueuePlacement {
             "{} has {members} of {wanted} members on a broker of {nodes} nodes: its messages are \
              lost with {}. Run: {}",
             self.queue,
-            named(&self.members),
+            join_names(&self.members),
             commands.join("; ")
         ))
     }
@@ -132,7 +132,7 @@ impl QueuePlacement {
     fn offline_warning(&self) -> Option<String> {
         let offline: Vec<&String> = self.members.difference(&self.online).collect();
         (!offline.is_empty()).then(|| {
-            let node = named(offline.iter().copied());
+            let node = join_names(offline.iter().copied());
             format!(
                 "{} of {} members of {} answer. Start {node} again. If its disk is lost, run: \
                  rabbitmqctl forget_cluster_node {node}; then let a new node join and run: \
@@ -145,7 +145,7 @@ impl QueuePlacement {
     }
 }
 
-fn named<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
+fn join_names<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
     let names: Vec<&str> = names.into_iter().map(String::as_str).collect();
     names.join(" and ")
 }

@@ -30,7 +30,7 @@ const COMPLETION_INTERVAL: Duration = Duration::from_secs(1);
 const COMPLETION_PAUSE: Duration = Duration::from_secs(5);
 
 /// Maximum number of marks per post when completing erasures.
-const MARKS_AT_ONCE: usize = 256;
+const MARKS_PER_POST_MAX: usize = 256;
 
 /// Why a tenant is not erased, or not reopened.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -67,9 +67,9 @@ pub struct CounterPurge {
 /// Guards a mark in flight: on drop, records the tenant as possibly erased. Even if the outcome is
 /// unknown or the client disconnects, the tenant's items must be rejected from then on, because
 /// counters would drop them.
-struct Erasing<'e>(&'e KnownErased, Option<&'e TenantName>);
+struct PendingMark<'e>(&'e KnownErased, Option<&'e TenantName>);
 
-impl Drop for Erasing<'_> {
+impl Drop for PendingMark<'_> {
     fn drop(&mut self) {
         if let Some(tenant) = self.1 {
             self.0.add_doubtful(tenant);
@@ -78,16 +78,16 @@ impl Drop for Erasing<'_> {
 }
 
 /// A per-tenant lock, held while dropping or completing the tenant's mark.
-struct Turn<'t>(&'t KnownErased, &'t TenantName);
+struct TenantLock<'t>(&'t KnownErased, &'t TenantName);
 
-impl<'t> Turn<'t> {
+impl<'t> TenantLock<'t> {
     fn take(known: &'t KnownErased, name: &'t TenantName) -> Option<Self> {
         let is_free = known.reopening.lock().insert(name.clone());
         is_free.then(|| Self(known, name))
     }
 }
 
-impl Drop for Turn<'_> {
+impl Drop for TenantLock<'_> {
     fn drop(&mut self) {
         self.0.reopening.lock().remove(self.1);
     }
@@ -150,11 +150,11 @@ impl PartitionedCoordinator {
         if self.erased().is_some_and(is_full) {
             return Err(EraseError::TooMany);
         }
-        let mut erasing = Erasing(&self.erased, Some(tenant));
+        let mut pending = PendingMark(&self.erased, Some(tenant));
         let written = self.write_mark(tenant).await;
         match &written {
-            Ok(_) => self.erased.add(Vec::from_iter(erasing.1.take().cloned())),
-            Err(error) if error.is_rejection() => erasing.1 = None,
+            Ok(_) => self.erased.add(Vec::from_iter(pending.1.take().cloned())),
+            Err(error) if error.is_rejection() => pending.1 = None,
             Err(_) => {}
         }
         Ok(written?)
@@ -195,7 +195,7 @@ impl PartitionedCoordinator {
     /// The erased tenants whose mark is missing from all counters of at least one partition.
     async fn missing_marks(&self) -> ErasedTenants {
         let mut missing = ErasedTenants::default();
-        if !self.several() {
+        if !self.is_partitioned() {
             return missing;
         }
         let each = Vec::from_iter(self.parts.iter().map(|part| &part.inner.members));
@@ -212,14 +212,14 @@ impl PartitionedCoordinator {
     }
 
     async fn write_marks(&self, tenants: &ErasedTenants) -> Result<(), WriteError> {
-        for names in Vec::from_iter(tenants.iter()).chunks(MARKS_AT_ONCE) {
+        for names in Vec::from_iter(tenants.iter()).chunks(MARKS_PER_POST_MAX) {
             // The lock prevents a reopening between the check and the write of the mark.
-            let turns = Vec::from_iter(
+            let locks = Vec::from_iter(
                 names
                     .iter()
-                    .filter_map(|name| Turn::take(&self.erased, name)),
+                    .filter_map(|name| TenantLock::take(&self.erased, name)),
             );
-            let erased = turns.iter().filter(|turn| self.is_erased(turn.1.as_str()));
+            let erased = locks.iter().filter(|lock| self.is_erased(lock.1.as_str()));
             let marks =
                 Vec::from_iter(erased.map(|lock| TenantItems::mark(lock.1, self.partitioning)));
             self.write(marks.into()).await?;
@@ -239,7 +239,7 @@ impl PartitionedCoordinator {
         if !self.is_alone() {
             return Err(EraseError::InCluster);
         }
-        let _turn = Turn::take(&self.erased, tenant).ok_or(EraseError::Reopening)?;
+        let _lock = TenantLock::take(&self.erased, tenant).ok_or(EraseError::Reopening)?;
         if !self
             .learn_erased()
             .await

@@ -35,14 +35,14 @@ pub struct PartitionedCoordinator {
     /// Indexed by partition; never empty.
     parts: Arc<[Coordinator]>,
     /// One permit per post that waits to become durable, however many partitions it touches.
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     /// Coalesces concurrent count reads into shared queries.
     rounds: Arc<Rounds>,
     erased: Arc<KnownErased>,
 }
 
 /// A semaphore with as many permits as one partition's limit of waiting posts.
-fn places(part: &Coordinator) -> Arc<Semaphore> {
+fn permits(part: &Coordinator) -> Arc<Semaphore> {
     let posts_max = part.inner.writer.options.admission.waiting_posts_max;
     Arc::new(Semaphore::new(posts_max.min(Semaphore::MAX_PERMITS)))
 }
@@ -71,7 +71,7 @@ impl From<Coordinator> for PartitionedCoordinator {
     fn from(only: Coordinator) -> Self {
         Self {
             partitioning: Partitioning::SINGLE,
-            places: places(&only),
+            permits: permits(&only),
             erased: share_erased(std::slice::from_ref(&only)),
             parts: [only].into(),
             rounds: Arc::new(Rounds::new()),
@@ -88,7 +88,7 @@ impl PartitionedCoordinator {
         let partitioning = Partitioning::new(u16::try_from(parts.len()).ok()?)?;
         Some(Self {
             partitioning,
-            places: places(parts.first()?),
+            permits: permits(parts.first()?),
             erased: share_erased(&parts),
             parts: parts.into(),
             rounds: Arc::new(Rounds::new()),
@@ -104,7 +104,7 @@ impl PartitionedCoordinator {
     /// The possible values of [`CounterInfo::partition`], in order.
     pub fn partitions(&self) -> impl Iterator<Item = Option<Partition>> {
         let all = self.partitioning.all();
-        all.map(|partition| self.several().then_some(partition))
+        all.map(|partition| self.is_partitioned().then_some(partition))
     }
 
     /// The coordinator of each partition, in order.
@@ -113,7 +113,7 @@ impl PartitionedCoordinator {
         &self.parts
     }
 
-    fn several(&self) -> bool {
+    fn is_partitioned(&self) -> bool {
         self.parts.len() > 1
     }
 
@@ -181,7 +181,7 @@ impl PartitionedCoordinator {
         let (posts, bytes) = waiting.fold((0, 0), add);
         metrics::gauge!(telemetry::POSTS_WAITING).set(posts as f64);
         metrics::gauge!(telemetry::POSTS_WAITING_BYTES).set(bytes as f64);
-        if self.several() {
+        if self.is_partitioned() {
             // Each partition's log overwrites these gauges, so restore the combined state.
             let log = self.log_state();
             let flag = |is: bool| f64::from(u8::from(is));
@@ -193,13 +193,13 @@ impl PartitionedCoordinator {
     /// The current view of every known counter, by partition and name.
     pub async fn counters(&self) -> Vec<CounterInfo> {
         let asked = self.parts.iter().map(Coordinator::counters);
-        self.named(join_all(asked).await)
+        self.with_partitions(join_all(asked).await)
     }
 
     /// The counters without a URL: in-process counters, and counters not seen yet.
     pub async fn local_counters(&self) -> Vec<CounterInfo> {
         let asked = self.parts.iter().map(Coordinator::local_counters);
-        self.named(join_all(asked).await)
+        self.with_partitions(join_all(asked).await)
     }
 
     /// Queries counters until one in each partition satisfies `wanted`.
@@ -218,11 +218,11 @@ impl PartitionedCoordinator {
         let others = found
             .into_iter()
             .map(|result| result.err().unwrap_or_default());
-        Err(self.named(others.collect()))
+        Err(self.with_partitions(others.collect()))
     }
 
     /// Flattens the lists, and labels each counter with its partition.
-    fn named(&self, by_partition: Vec<Vec<CounterInfo>>) -> Vec<CounterInfo> {
+    fn with_partitions(&self, by_partition: Vec<Vec<CounterInfo>>) -> Vec<CounterInfo> {
         let each = self.partitions().zip(by_partition);
         let each = each.flat_map(|(partition, counters)| {
             counters.into_iter().map(move |counter| CounterInfo {

@@ -44,7 +44,11 @@ pub trait Divide: Combine {
     }
 
     /// Whether an answer has data of any tenant that satisfies the predicate.
-    fn counts_any(&self, _answer: &Self::Output, _meant: impl Fn(&TenantName) -> bool) -> bool {
+    fn counts_any(
+        &self,
+        _answer: &Self::Output,
+        _is_selected: impl Fn(&TenantName) -> bool,
+    ) -> bool {
         false
     }
 
@@ -57,9 +61,9 @@ pub trait Divide: Combine {
 type FromCounts<T> = fn(Vec<u64>) -> T;
 
 impl Divide for CountsQuery {
-    fn counts_any(&self, counts: &Vec<u64>, meant: impl Fn(&TenantName) -> bool) -> bool {
+    fn counts_any(&self, counts: &Vec<u64>, is_selected: impl Fn(&TenantName) -> bool) -> bool {
         let mut each = self.0.iter().zip(counts);
-        each.any(|(tenant, count)| *count > 0 && meant(tenant))
+        each.any(|(tenant, count)| *count > 0 && is_selected(tenant))
     }
 
     fn as_counts(&self) -> Option<(&CountsQuery, FromCounts<Vec<u64>>)> {
@@ -78,8 +82,8 @@ impl Divide for CountsQuery {
 }
 
 impl Divide for ContainsQuery {
-    fn counts_any(&self, is_counted: &bool, meant: impl Fn(&TenantName) -> bool) -> bool {
-        *is_counted && meant(&self.tenant)
+    fn counts_any(&self, is_counted: &bool, is_selected: impl Fn(&TenantName) -> bool) -> bool {
+        *is_counted && is_selected(&self.tenant)
     }
 
     fn concerns(&self, partitioning: Partitioning, partition: Partition) -> bool {
@@ -92,12 +96,12 @@ impl Divide for ContainsQuery {
 }
 
 impl Divide for UsageQuery {
-    fn counts_any(&self, scanned: &Scanned, meant: impl Fn(&TenantName) -> bool) -> bool {
+    fn counts_any(&self, scanned: &Scanned, is_selected: impl Fn(&TenantName) -> bool) -> bool {
         let Scanned::Usage(each) = scanned else {
             return false;
         };
         let mut each = self.tenants().iter().zip(each);
-        each.any(|(tenant, usage)| usage.total > 0 && meant(tenant))
+        each.any(|(tenant, usage)| usage.total > 0 && is_selected(tenant))
     }
 
     fn sum(&self, answers: Vec<Scanned>) -> Scanned {
@@ -138,20 +142,20 @@ impl Divide for MeterQuery {
         self.question.tenant().is_some() && found.page.too_large.is_some()
     }
 
-    fn counts_any(&self, found: &Metered, meant: impl Fn(&TenantName) -> bool) -> bool {
+    fn counts_any(&self, found: &Metered, is_selected: impl Fn(&TenantName) -> bool) -> bool {
         match &self.question {
             MeterQuestion::Page(_) | MeterQuestion::PageBetween(_) => found
                 .page
                 .tenants
                 .keys()
                 .chain(&found.page.too_large)
-                .any(meant),
-            MeterQuestion::List(asked) => !found.list.is_blank() && meant(&asked.tenant),
-            MeterQuestion::ById(tenant, _) => !found.by_id.is_empty() && meant(tenant),
+                .any(is_selected),
+            MeterQuestion::List(asked) => !found.list.is_blank() && is_selected(&asked.tenant),
+            MeterQuestion::ById(tenant, _) => !found.by_id.is_empty() && is_selected(tenant),
             // The answer does not say which tenant each name belongs to.
             MeterQuestion::NamesIn(_) => false,
-            MeterQuestion::Names(tenant) => !found.names.is_empty() && meant(tenant),
-            MeterQuestion::Versions(tenant, _) => !found.versions.is_empty() && meant(tenant),
+            MeterQuestion::Names(tenant) => !found.names.is_empty() && is_selected(tenant),
+            MeterQuestion::Versions(tenant, _) => !found.versions.is_empty() && is_selected(tenant),
         }
     }
 
@@ -161,8 +165,12 @@ impl Divide for MeterQuery {
 }
 
 impl Divide for ListQuery {
-    fn counts_any(&self, (page, _): &Self::Output, meant: impl Fn(&TenantName) -> bool) -> bool {
-        page.iter().any(|(tenant, _)| meant(tenant))
+    fn counts_any(
+        &self,
+        (page, _): &Self::Output,
+        is_selected: impl Fn(&TenantName) -> bool,
+    ) -> bool {
+        page.iter().any(|(tenant, _)| is_selected(tenant))
     }
 
     fn sum(&self, answers: Vec<Self::Output>) -> Self::Output {
@@ -171,7 +179,7 @@ impl Divide for ListQuery {
         let last_names = truncated.filter_map(|(tenants, _)| tenants.last());
         let horizon = last_names.map(|(name, _)| name.clone()).min();
         let pages = answers.into_iter().map(|(tenants, _)| tenants);
-        let mut page = pages.reduce(merged).unwrap_or_default();
+        let mut page = pages.reduce(merge_pages).unwrap_or_default();
         page.retain(|(name, _)| horizon.as_ref().is_none_or(|horizon| name <= horizon));
         let more = horizon.is_some() || page.len() > self.range.limit;
         page.truncate(self.range.limit);
@@ -180,7 +188,10 @@ impl Divide for ListQuery {
 }
 
 /// Merges two ascending pages, and adds the counts of a tenant that is in both.
-fn merged(one: Vec<(TenantName, u64)>, other: Vec<(TenantName, u64)>) -> Vec<(TenantName, u64)> {
+fn merge_pages(
+    one: Vec<(TenantName, u64)>,
+    other: Vec<(TenantName, u64)>,
+) -> Vec<(TenantName, u64)> {
     let (mut page, mut other) = (Vec::with_capacity(one.len()), other.into_iter().peekable());
     for (name, count) in one {
         page.extend(std::iter::from_fn(|| {
@@ -268,7 +279,7 @@ impl PartitionedCoordinator {
     ) -> Result<Read<Q::Output>, ReadError> {
         if query.is_sequential() {
             // Boxed, so that this rare path does not enlarge the future.
-            return Box::pin(self.read_in_turn(query, options.clone())).await;
+            return Box::pin(self.read_sequentially(query, options.clone())).await;
         }
         let concerned = self
             .partitioning
@@ -279,7 +290,7 @@ impl PartitionedCoordinator {
     }
 
     /// Queries the partitions sequentially, keeping only a running sum in memory.
-    async fn read_in_turn<Q: Divide + ReplicaQuery>(
+    async fn read_sequentially<Q: Divide + ReplicaQuery>(
         &self,
         query: &Q,
         mut options: ReadOptions,
@@ -332,7 +343,7 @@ impl PartitionedCoordinator {
     pub async fn growth(&self) -> Option<Growth> {
         let asked = self.parts.iter().map(|part| part.growth());
         let all: Option<Vec<Growth>> = join_all(asked).await.into_iter().collect();
-        all?.into_iter().reduce(added)
+        all?.into_iter().reduce(sum_growth)
     }
 }
 
@@ -367,7 +378,7 @@ pub(super) fn combined<Q: Divide>(
 
 /// Sums the growth of two partitions. Each partition reports only its fastest tenants, so the
 /// per-tenant numbers are estimates.
-fn added(one: Growth, other: Growth) -> Growth {
+fn sum_growth(one: Growth, other: Growth) -> Growth {
     let count = one.tenants.len().max(other.tenants.len());
     let mut by_tenant = BTreeMap::<TenantName, u64>::new();
     for TenantGrowth { tenant, new } in one.tenants.into_iter().chain(other.tenants) {

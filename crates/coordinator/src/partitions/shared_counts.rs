@@ -39,7 +39,7 @@ pub(super) struct Rounds {
     /// Held by the round that is under way.
     turn: Semaphore,
     /// One permit per waiting follower.
-    places: Semaphore,
+    permits: Semaphore,
 }
 
 /// The rounds that have not begun.
@@ -91,7 +91,7 @@ impl Rounds {
         Self {
             gathering: Mutex::default(),
             turn: Semaphore::new(1),
-            places: Semaphore::new(FOLLOWERS_MAX),
+            permits: Semaphore::new(FOLLOWERS_MAX),
         }
     }
 
@@ -102,12 +102,12 @@ impl Rounds {
             round.terms == terms && round.tenants.len() + tenants.len() <= ROUND_TENANTS_MAX
         };
         if let Some(round) = gathering.rounds.iter_mut().find(fits)
-            && let Ok(place) = self.places.try_acquire()
+            && let Ok(permit) = self.permits.try_acquire()
         {
             let (answer, answered) = oneshot::channel();
             round.followers.push((round.tenants.len(), answer));
             round.tenants.extend_from_slice(tenants);
-            return Role::Follower(answered, place);
+            return Role::Follower(answered, permit);
         }
         gathering.last_number += 1;
         let number = gathering.last_number;
@@ -135,7 +135,7 @@ impl PartitionedCoordinator {
         let began = Instant::now();
         let shared = match self.rounds.join(&query.0, options) {
             Role::Leader(lead) => self.lead(lead, options).await,
-            Role::Follower(answered, _place) => answered.await.ok(),
+            Role::Follower(answered, _permit) => answered.await.ok(),
         };
         if let Some(outcome) = shared {
             return outcome;

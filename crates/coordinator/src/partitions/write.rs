@@ -33,18 +33,18 @@ impl PartitionedCoordinator {
                 checked.transpose().inspect_err(count_rejected)?;
             }
         }
-        if !self.several() || items.is_empty() {
+        if !self.is_partitioned() || items.is_empty() {
             return self.part(Partition(0)).write(items).await;
         }
-        let place = Arc::clone(&self.places).try_acquire_owned();
-        let place = place.map_err(|_| WriteError::Overloaded);
-        let place = Arc::new(place.inspect_err(count_rejected)?);
+        let permit = Arc::clone(&self.permits).try_acquire_owned();
+        let permit = permit.map_err(|_| WriteError::Overloaded);
+        let permit = Arc::new(permit.inspect_err(count_rejected)?);
         let parts = items.split(self.partitioning);
         // Admit in all partitions before appending to any. Otherwise, each time a client retried a
         // partly rejected post, the other partitions would append their items again.
         let admitted = parts.iter().map(|(of, items)| {
             let ticket = self.part(*of).inner.writer.admit(items)?;
-            Ok(ticket.at(&place))
+            Ok(ticket.with_permit(&permit))
         });
         let tickets: Result<Vec<_>, _> = admitted.collect();
         let tickets = tickets.inspect_err(count_rejected)?;

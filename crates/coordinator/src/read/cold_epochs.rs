@@ -14,7 +14,7 @@ use headcount_rpc::{Answer, ColdEpochs, ColdPages, QueryError, ReadRequirement, 
 
 /// Adds to `named` the cold epochs that an answer of `member` summarized as `digest`. Fetches them
 /// only if the remaining epochs of `known` do not match the digest.
-async fn name_cold(
+async fn add_cold_epochs(
     member: &Member,
     named: &mut Requirement,
     digest: EpochsDigest,
@@ -41,26 +41,26 @@ async fn name_cold(
 
 /// Skips fetching cold epochs if the other reports are `enough` for a quorum, so that a read does
 /// not wait for one counter's pages. The skipped reports do not count towards the quorum.
-pub(super) fn do_without_pages(
+pub(super) fn skip_cold_epochs_if_enough(
     reports: &mut [CounterReport],
-    left_out: &mut [LeftOut<'_>],
+    omitted: &mut [OmittedEpochs<'_>],
     enough: impl Fn(&[CounterReport]) -> bool,
 ) {
-    if left_out.iter().all(Option::is_none) {
+    if omitted.iter().all(Option::is_none) {
         return;
     }
     let mut reduced = reports.to_vec();
-    for (report, left_out) in reduced.iter_mut().zip(&*left_out) {
-        report.complete &= left_out.is_none();
+    for (report, omitted) in reduced.iter_mut().zip(&*omitted) {
+        report.complete &= omitted.is_none();
     }
     if enough(&reduced) {
         reports.swap_with_slice(&mut reduced);
-        left_out.fill(None);
+        omitted.fill(None);
     }
 }
 
 /// For a report that omits cold epochs: the counter, and the digest of the omitted epochs.
-pub(super) type LeftOut<'m> = Option<(&'m Member, EpochsDigest)>;
+pub(super) type OmittedEpochs<'m> = Option<(&'m Member, EpochsDigest)>;
 
 impl Reader {
     /// Completes each report with its cold epochs. Drops a report if fetching them fails.
@@ -68,16 +68,16 @@ impl Reader {
     /// Only client reads pass a `deadline`, and their reports may omit what the floor has. The
     /// startup read has no deadline, because with enough epochs it would always time out. Each page
     /// has its own timeout in any case.
-    pub(super) async fn whole_reports(
+    pub(super) async fn with_cold_epochs(
         &self,
         partial: Vec<CounterReport>,
-        left_out: Vec<LeftOut<'_>>,
+        omitted: Vec<OmittedEpochs<'_>>,
         deadline: Option<Instant>,
     ) -> Vec<CounterReport> {
         let floor = self.session.floor().unwrap_or_default();
         let mut reports: Vec<CounterReport> = Vec::new();
-        for (mut report, left_out) in partial.into_iter().zip(left_out) {
-            if let Some((member, digest)) = left_out
+        for (mut report, omitted) in partial.into_iter().zip(omitted) {
+            if let Some((member, digest)) = omitted
                 && (deadline.is_none() || floor.digest_without(&report.holds) != digest)
             {
                 let known = reports
@@ -89,7 +89,7 @@ impl Reader {
                     .unwrap_or(&floor.batches);
                 let named = async {
                     let _one = member.comparison.lock().await;
-                    name_cold(member, &mut report.holds, digest, known).await
+                    add_cold_epochs(member, &mut report.holds, digest, known).await
                 };
                 let named = match deadline {
                     Some(deadline) => tokio::time::timeout_at(deadline, named).await.ok(),

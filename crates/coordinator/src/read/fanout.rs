@@ -11,7 +11,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::Instant;
 
-use super::cold_epochs::{LeftOut, do_without_pages};
+use super::cold_epochs::{OmittedEpochs, skip_cold_epochs_if_enough};
 use super::{ReadError, Reader};
 use crate::Fatal;
 use crate::membership::floor::Floor;
@@ -27,11 +27,11 @@ pub(super) const ANSWER_GRACE: Duration = Duration::from_millis(250);
 
 /// How long to wait for the remaining counters once there is a quorum. Any extra batches that they
 /// hold are then required too, however they received them.
-const BEYOND_ENOUGH: Duration = Duration::from_millis(10);
+const STRAGGLER_WAIT: Duration = Duration::from_millis(10);
 
 /// Answers list the epochs that changed since a counter's known revision. When an answer lists more
 /// than this many, its revision becomes the known revision.
-const NAMED_MAX: usize = 16;
+const CHANGED_EPOCHS_MAX: usize = 16;
 
 /// A counter's report of the batches that it holds after a barrier.
 #[derive(Debug, Clone)]
@@ -117,7 +117,7 @@ impl Reader {
             let mut answer = self.ask_once(member, query, &requirement).await?;
             if answer.coverage.continues(known.revision) {
                 let covered = &mut answer.coverage.covered;
-                let is_long = covered.len() > NAMED_MAX;
+                let is_long = covered.len() > CHANGED_EPOCHS_MAX;
                 covered.union_with(&known.beyond_floor);
                 if was_raised || is_long && known.floor == floor.number {
                     *covered = covered.beyond(&floor.batches);
@@ -202,26 +202,26 @@ impl Reader {
         };
         let ask = |member| self.report_of(member, &requirement, above_floor);
         let mut asked: FuturesUnordered<_> = members.iter().map(ask).collect();
-        let (mut reports, mut left_out) = (Vec::new(), Vec::new());
+        let (mut reports, mut omitted) = (Vec::new(), Vec::new());
         let mut until = deadline + ANSWER_GRACE;
         while let Ok(Some(answer)) = tokio::time::timeout_at(until, asked.next()).await {
             match answer {
                 Ok((report, cold)) => {
                     reports.push(report);
-                    left_out.push(cold);
+                    omitted.push(cold);
                 }
                 Err(error) => tracing::debug!(%error, "counter query failed"),
             }
             if enough(&reports) {
-                until = until.min(Instant::now() + BEYOND_ENOUGH);
+                until = until.min(Instant::now() + STRAGGLER_WAIT);
             }
         }
         drop(asked);
         if above_floor {
-            do_without_pages(&mut reports, &mut left_out, enough);
+            skip_cold_epochs_if_enough(&mut reports, &mut omitted, enough);
         }
         let deadline = above_floor.then_some(deadline + ANSWER_GRACE);
-        Ok(self.whole_reports(reports, left_out, deadline).await)
+        Ok(self.with_cold_epochs(reports, omitted, deadline).await)
     }
 
     async fn report_of<'m>(
@@ -229,7 +229,7 @@ impl Reader {
         member: &'m Member,
         requirement: &ReadRequirement,
         above_floor: bool,
-    ) -> Result<(CounterReport, LeftOut<'m>), QueryError> {
+    ) -> Result<(CounterReport, OmittedEpochs<'m>), QueryError> {
         let known = member.known().filter(|_| above_floor);
         let requirement = ReadRequirement {
             since: known.as_ref().map(|known| known.revision),
@@ -263,7 +263,7 @@ impl Reader {
     pub(crate) async fn poll_counters(&self, timeout: Duration) {
         let members = self.members.member_set();
         let floor = self.session.floor();
-        let nobody = CountsQuery(Arc::new([]));
+        let empty_query = CountsQuery(Arc::new([]));
         let requirement = ReadRequirement {
             // This keeps the query from being grouped with others. A group fails if its answers
             // name too many epochs, as they do until one answer has been recorded.
@@ -271,10 +271,10 @@ impl Reader {
             cold: ColdEpochs::Digest,
             ..ReadRequirement::default()
         };
-        let looks = members.iter().map(async |member| {
+        let polls = members.iter().map(async |member| {
             let asked = self.ask(
                 member,
-                &nobody,
+                &empty_query,
                 &requirement,
                 floor.as_deref(),
                 Instant::now(),
@@ -285,7 +285,7 @@ impl Reader {
                 tracing::debug!(%error, "counter query failed");
             }
         });
-        futures_util::future::join_all(looks).await;
+        futures_util::future::join_all(polls).await;
     }
 
     /// Stops the coordinator if a counter holds more batches of this epoch than were submitted to
@@ -296,7 +296,7 @@ impl Reader {
                 .covered
                 .get(Partition(partition), self.writer.epoch);
             // Read after the answer arrived: what a counter holds was submitted before that.
-            let (seen, handed) = (own.map_or(0, |own| own.last()), batcher.handed());
+            let (seen, handed) = (own.map_or(0, |own| own.last()), batcher.submitted());
             if seen > handed {
                 self.writer.shutdown.fail(Fatal::Cloned { seen, handed });
             }

@@ -71,7 +71,8 @@ impl Reader {
                 .iter()
                 .filter(|report| report.barriers && report.complete);
             let vouching = vouching.map(|report| report.name.as_str()).collect();
-            members.has_majority(&vouching, &others) && self.members.stand_for_former(&vouching)
+            members.has_majority(&vouching, &others)
+                && self.members.includes_senior_replica(&vouching)
         };
         let reports = self
             .collect_reports(&members, deadline, floor.is_some(), behind_barrier)
@@ -95,13 +96,13 @@ impl Reader {
 /// Everything that this coordinator acknowledged, and everything that it showed in an exact answer.
 pub(crate) struct SessionRequirement {
     epoch: Epoch,
-    needs: Mutex<Needs>,
+    state: Mutex<SessionState>,
     /// Since when reads have not been exact.
     uncovered: Mutex<Option<Instant>>,
 }
 
 #[derive(Default)]
-struct Needs {
+struct SessionState {
     shown: Requirement,
     floor: Option<Arc<Floor>>,
     /// Batches to add to the first floor, besides the result of the startup read.
@@ -114,14 +115,14 @@ impl SessionRequirement {
     pub(crate) fn new(epoch: Epoch) -> Self {
         Self {
             epoch,
-            needs: Mutex::default(),
+            state: Mutex::default(),
             uncovered: Mutex::new(None),
         }
     }
 
     /// What a read that begins now must cover in addition to the floor.
     pub(crate) fn requirement(&self, batchers: &[Batcher]) -> Requirement {
-        let mut requirement = self.needs.lock().shown.clone();
+        let mut requirement = self.state.lock().shown.clone();
         for (partition, batcher) in (0..).zip(batchers) {
             requirement.add(Partition(partition), self.epoch, batcher.confirmed());
         }
@@ -140,35 +141,35 @@ impl SessionRequirement {
     /// Records what an exact answer covered: later answers must cover at least that.
     pub(crate) fn note_shown(&self, covered: &Requirement) {
         if !covered.is_empty() {
-            self.needs.lock().shown.union_with(covered);
+            self.state.lock().shown.union_with(covered);
         }
     }
 
     /// Records what the counters held when an accepted loss plan was made: later answers must cover
     /// at least that. `held` has all epochs, too many to send with a read.
     pub(crate) fn note_held(&self, held: &Requirement) {
-        let needs = &mut *self.needs.lock();
-        match &needs.floor {
-            Some(floor) => needs.shown.union_with(&held.beyond(&floor.batches)),
-            None => needs.held.union_with(held),
+        let state = &mut *self.state.lock();
+        match &state.floor {
+            Some(floor) => state.shown.union_with(&held.beyond(&floor.batches)),
+            None => state.held.union_with(held),
         }
     }
 
     /// Sets the floor to the result of the first startup read. Later calls leave the floor as it
     /// is.
     pub(crate) fn set_floor(&self, mut batches: Requirement) {
-        let mut needs = self.needs.lock();
-        batches.union_with(&std::mem::take(&mut needs.held));
+        let mut state = self.state.lock();
+        batches.union_with(&std::mem::take(&mut state.held));
         let floor = Floor {
             batches,
             ..Floor::default()
         };
-        needs.floor.get_or_insert_with(|| Arc::new(floor));
+        state.floor.get_or_insert_with(|| Arc::new(floor));
     }
 
     /// The read floor; `None` before the startup read.
     pub(crate) fn floor(&self) -> Option<Arc<Floor>> {
-        self.needs.lock().floor.clone()
+        self.state.lock().floor.clone()
     }
 
     /// Shrinks `shown`, which is sent with every read. Merges `shown` into the floor if it has a
@@ -176,9 +177,9 @@ impl SessionRequirement {
     /// exact answers does not change.
     pub(crate) fn raise_floor(&self) {
         let (floor, shown) = {
-            let needs = self.needs.lock();
-            let Some(floor) = &needs.floor else { return };
-            (Arc::clone(floor), needs.shown.clone())
+            let state = self.state.lock();
+            let Some(floor) = &state.floor else { return };
+            (Arc::clone(floor), state.shown.clone())
         };
         // The epochs of running coordinators advance constantly, and a counter may lag slightly.
         // Their progress alone does not justify a new floor that counters must cover again.
@@ -200,9 +201,9 @@ impl SessionRequirement {
         } else {
             return;
         };
-        let mut needs = self.needs.lock();
+        let mut state = self.state.lock();
         // `drop_all` may have replaced the floor meanwhile.
-        if needs
+        if state
             .floor
             .as_ref()
             .is_some_and(|now| Arc::ptr_eq(now, &floor))
@@ -210,21 +211,21 @@ impl SessionRequirement {
             if next.number > floor.number {
                 tracing::debug!(epochs = next.raised.len(), "read floor raised");
             }
-            needs.shown = needs.shown.beyond(&next.batches);
-            needs.floor = Some(next);
+            state.shown = state.shown.beyond(&next.batches);
+            state.floor = Some(next);
         }
     }
 
     /// Everything that was dropped so far.
     pub(crate) fn dropped(&self) -> Requirement {
-        self.needs.lock().dropped.clone()
+        self.state.lock().dropped.clone()
     }
 
     /// Drops what was never acknowledged from the requirement.
     pub(crate) fn drop_all(&self, never_acknowledged: &Requirement) {
-        let mut needs = self.needs.lock();
-        needs.shown = needs.shown.minus(never_acknowledged);
-        if let Some(floor) = &mut needs.floor {
+        let mut state = self.state.lock();
+        state.shown = state.shown.minus(never_acknowledged);
+        if let Some(floor) = &mut state.floor {
             *floor = Arc::new(Floor {
                 number: floor.number,
                 batches: floor.batches.minus(never_acknowledged),
@@ -232,7 +233,7 @@ impl SessionRequirement {
                 ..Floor::default()
             });
         }
-        needs.dropped.union_with(never_acknowledged);
+        state.dropped.union_with(never_acknowledged);
     }
 
     /// Records whether a read of this session was exact.

@@ -32,8 +32,9 @@ impl Reader {
         floor: Option<&Floor>,
         deadline: Instant,
     ) -> Result<Selection<Q::Value>, ReadError> {
-        let nobody = CountsQuery(Arc::new([]));
-        let probe = |member| self.ask::<CountsQuery>(member, &nobody, requirement, floor, deadline);
+        let empty_query = CountsQuery(Arc::new([]));
+        let probe =
+            |member| self.ask::<CountsQuery>(member, &empty_query, requirement, floor, deadline);
         // As a side effect, the probe makes a covering counter the preferred counter.
         self.hedged_query(members, HEDGE_DELAY, deadline, probe)
             .await?;

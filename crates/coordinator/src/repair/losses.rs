@@ -105,12 +105,12 @@ pub(crate) struct PlanInput<'a> {
 /// Determines what is lost, as far as the answering counters know: everything that is required, and
 /// everything that must precede what is known, except what some counter holds. The last batch of an
 /// epoch is not lost while `may_come` returns a reason. A counter cannot be declared complete yet
-/// if `passes_by` returns a coordinator that does not publish to its queue, or if it lacks what
-/// another counter holds.
+/// if `not_publishing_to` returns a coordinator that does not publish to its queue, or if it
+/// lacks what another counter holds.
 pub(crate) fn plan(
     known: &PlanInput<'_>,
     may_come: impl Fn(BatchId) -> Option<String>,
-    passes_by: impl Fn(&str) -> Option<String>,
+    not_publishing_to: impl Fn(&str) -> Option<String>,
 ) -> Planned {
     let &PlanInput {
         names,
@@ -120,26 +120,26 @@ pub(crate) fn plan(
     } = known;
     let held = union_of(reports);
     let (missing, lasts, not_lost) = missing(required, &held, may_come);
-    let behind_barrier = |name: &&&str| {
-        let mut those = reports.iter().filter(|report| report.barriers);
-        !those.any(|report| report.name == **name)
+    let is_silent = |name: &&&str| {
+        let mut answered = reports.iter().filter(|report| report.barriers);
+        !answered.any(|report| report.name == **name)
     };
     let mut plan = LossPlan {
         missing,
         silent: names
             .iter()
-            .filter(behind_barrier)
+            .filter(is_silent)
             .map(|name| (*name).to_owned())
             .collect(),
         not_lost,
         ..LossPlan::default()
     };
-    let before = before(first, reports);
+    let must_hold = required_for_completion(first, reports);
     for report in reports.iter().filter(|report| !report.complete) {
         let name = report.name.clone();
         plan.incomplete.push(name.clone());
-        let lacks = before.minus(&report.holds).count();
-        if let Some(why) = not_yet(lacks, passes_by(&name)) {
+        let lacks = must_hold.minus(&report.holds).count();
+        if let Some(why) = not_yet(lacks, not_publishing_to(&name)) {
             plan.not_yet.insert(name, why);
         } else if let Some(loss) = report.loss {
             plan.loss_ids.insert(name, loss);
@@ -197,10 +197,11 @@ fn missing(
 /// that any counter held at the first barrier. For a counter that had not reached the first
 /// barrier, its second report is included too, because those batches may already have been in its
 /// queue.
-fn before(first: &[CounterReport], reports: &[CounterReport]) -> Requirement {
+fn required_for_completion(first: &[CounterReport], reports: &[CounterReport]) -> Requirement {
     let mut before = union_of(first);
-    let came = |of: &&CounterReport| first.iter().any(|one| one.name == of.name && one.barriers);
-    for late in reports.iter().filter(|of| !came(of)) {
+    let reached_first =
+        |of: &&CounterReport| first.iter().any(|one| one.name == of.name && one.barriers);
+    for late in reports.iter().filter(|of| !reached_first(of)) {
         before.union_with(&late.holds);
     }
     before
@@ -208,10 +209,10 @@ fn before(first: &[CounterReport], reports: &[CounterReport]) -> Requirement {
 
 /// Why a counter cannot be declared complete yet: it `lacks` batches that another counter holds, or
 /// a coordinator does not publish to its queue.
-fn not_yet(lacks: u64, passed_by: Option<String>) -> Option<String> {
+fn not_yet(lacks: u64, not_publishing: Option<String>) -> Option<String> {
     const LACKS: &str = "that another counter holds, and is catching up from it: make a new plan \
                          in a few seconds, or see its log";
-    match (lacks, passed_by) {
+    match (lacks, not_publishing) {
         (0, None) => None,
         (0, Some(coordinator)) => Some(format!(
             "{coordinator} does not publish to its queue yet, or stopped less than a minute ago; \
@@ -276,8 +277,8 @@ pub(crate) fn aftermath(
             aftermath.complete.push(name.to_owned());
             continue;
         }
-        let signed = named.iter().find(|(of, _)| of.as_str() == name);
-        let why = match signed {
+        let accepted = named.iter().find(|(of, _)| of.as_str() == name);
+        let why = match accepted {
             None => StillIncomplete::NotNamed,
             Some(&(_, loss)) if Some(loss) == report.loss => StillIncomplete::NotReached,
             Some(_) => StillIncomplete::LostAgain,
@@ -553,8 +554,8 @@ mod tests {
             first: &first,
             reports: &[a, b, c],
         };
-        let passes_by = |name: &str| (name == "c" || name == "a").then(|| "k2".to_owned());
-        let planned = plan(&known, |_| None, passes_by);
+        let not_publishing_to = |name: &str| (name == "c" || name == "a").then(|| "k2".to_owned());
+        let planned = plan(&known, |_| None, not_publishing_to);
         let why = |name: &str| &planned.plan.not_yet[name];
         assert!(why("a").contains("k2 does not publish to its queue"));
         for name in ["b", "c"] {

@@ -110,7 +110,7 @@ impl Coordinator {
         };
         tokio::select! {
             () = started => {}
-            () = self.inner.writer.shutdown.over() => {}
+            () = self.inner.writer.shutdown.stopping() => {}
         }
     }
 
@@ -123,7 +123,7 @@ impl Coordinator {
     /// Maintains the coordinator until it ends: looks for clones, and checks the read requirement
     /// while reads are inexact.
     pub async fn maintain(&self, options: MaintainOptions) {
-        let looks = async {
+        let rounds = async {
             loop {
                 tokio::time::sleep(options.interval).await;
                 self.inner.reader.session.raise_floor();
@@ -140,8 +140,8 @@ impl Coordinator {
             }
         };
         tokio::select! {
-            () = looks => {}
-            () = self.inner.writer.shutdown.over() => {}
+            () = rounds => {}
+            () = self.inner.writer.shutdown.stopping() => {}
         }
     }
 
@@ -238,14 +238,14 @@ impl Coordinator {
         };
         let may_come = |id| may_come(id).map(|why| why.to_string());
         let neighbours = inner.members.neighbours.lock().clone();
-        let passes_by = |name: &str| neighbours.passes_by(name).map(str::to_owned);
+        let not_publishing_to = |name: &str| neighbours.not_publishing_to(name).map(str::to_owned);
         let known = PlanInput {
             names: &members.names(),
             required: &required,
             first: &first,
             reports: &reports,
         };
-        let planned = losses::plan(&known, may_come, passes_by);
+        let planned = losses::plan(&known, may_come, not_publishing_to);
         let plan = planned.plan.clone();
         *inner.planned.lock() = planned;
         Ok(plan)

@@ -258,7 +258,7 @@ async fn an_own_batch_that_is_in_flight_is_not_lost_yet() {
         let coordinator = world.coordinator.clone();
         async move { coordinator.write(items(2).into()).await }
     });
-    while world.coordinator.inner.writer.batchers[0].handed() < 2 {
+    while world.coordinator.inner.writer.batchers[0].submitted() < 2 {
         tokio::task::yield_now().await;
     }
     world.counters[0].apply(&own(2));

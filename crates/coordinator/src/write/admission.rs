@@ -119,7 +119,7 @@ pub(crate) struct Ticket {
     admission: Arc<Mutex<Admission>>,
     bytes: usize,
     /// The post's permit from the limit that all partitions share.
-    place: Option<Arc<OwnedSemaphorePermit>>,
+    permit: Option<Arc<OwnedSemaphorePermit>>,
 }
 
 impl Ticket {
@@ -129,13 +129,13 @@ impl Ticket {
         Ok(Self {
             admission: Arc::clone(admission),
             bytes,
-            place: None,
+            permit: None,
         })
     }
 
     /// Attaches the post's cross-partition permit, which is held until the ticket is dropped.
-    pub(crate) fn at(mut self, place: &Arc<OwnedSemaphorePermit>) -> Self {
-        self.place = Some(Arc::clone(place));
+    pub(crate) fn with_permit(mut self, permit: &Arc<OwnedSemaphorePermit>) -> Self {
+        self.permit = Some(Arc::clone(permit));
         self
     }
 }

@@ -51,7 +51,7 @@ impl Barriers {
                     sequence: ONLY,
                 };
                 if !append(&log, id, &shutdown).await {
-                    return shutdown.without_log();
+                    return shutdown.task_exit();
                 }
                 for done in waiting.drain(..) {
                     // A caller that stopped waiting needs no result.

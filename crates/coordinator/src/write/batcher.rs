@@ -30,7 +30,7 @@ use headcount_telemetry::{self as telemetry, traced};
 
 /// After a batch of at least this many posts, the batcher yields once before it closes the next
 /// one. A batch of one post does not yield: there are no other clients to wait for.
-const TOGETHER_POSTS_MIN: usize = 2;
+const YIELD_POSTS_MIN: usize = 2;
 
 /// What becomes durable in a batch.
 pub(crate) enum Payload {
@@ -72,14 +72,14 @@ pub(crate) struct Durable {
 #[derive(Clone)]
 pub(crate) struct Batcher {
     queue: mpsc::Sender<PendingPayload>,
-    reached: Arc<Reached>,
+    progress: Arc<Progress>,
 }
 
 /// Progress of a batcher.
 #[derive(Default)]
-struct Reached {
+struct Progress {
     /// The last sequence submitted to the log.
-    handed: AtomicU64,
+    submitted: AtomicU64,
     /// The last durable sequence.
     confirmed: AtomicU64,
 }
@@ -97,10 +97,10 @@ impl Batcher {
     ) -> Self {
         // The capacity equals the admission limit.
         let (queue, receiver) = mpsc::channel(options.admission.waiting_posts_max.max(1));
-        let reached = Arc::<Reached>::default();
+        let progress = Arc::<Progress>::default();
         let appender = Appender {
             log,
-            reached: Arc::clone(&reached),
+            progress: Arc::clone(&progress),
             shutdown,
             batch_items: metrics::histogram!(telemetry::BATCH_ITEMS),
             append_seconds: metrics::histogram!(telemetry::APPEND_SECONDS),
@@ -109,7 +109,7 @@ impl Batcher {
         };
         let batches = run(appender, options.batch_bytes_max, receiver);
         supervisor.spawn(Task::Batcher, batches);
-        Self { queue, reached }
+        Self { queue, progress }
     }
 
     /// Passes `payload` to the next batch and waits until that is durable.
@@ -131,12 +131,12 @@ impl Batcher {
 
     /// The sequence of the last durable batch; 0 before the first.
     pub(crate) fn confirmed(&self) -> Sequence {
-        self.reached.confirmed.load(Ordering::Acquire)
+        self.progress.confirmed.load(Ordering::Acquire)
     }
 
     /// The sequence of the last batch submitted to the log; 0 before the first.
-    pub(crate) fn handed(&self) -> Sequence {
-        self.reached.handed.load(Ordering::Acquire)
+    pub(crate) fn submitted(&self) -> Sequence {
+        self.progress.submitted.load(Ordering::Acquire)
     }
 }
 
@@ -219,11 +219,11 @@ async fn run(
             }
             next = receiver.try_recv().ok();
         }
-        let together = posts.len() >= TOGETHER_POSTS_MIN;
+        let should_yield = posts.len() >= YIELD_POSTS_MIN;
         if !posts.is_empty() && !appender.append(&mut posts).await {
-            return appender.shutdown.without_log();
+            return appender.shutdown.task_exit();
         }
-        if together {
+        if should_yield {
             tokio::task::yield_now().await;
         }
     }
@@ -232,7 +232,7 @@ async fn run(
 /// Appends one batch after the other to the log.
 struct Appender<L> {
     log: L,
-    reached: Arc<Reached>,
+    progress: Arc<Progress>,
     shutdown: Arc<Shutdown>,
     batch_items: Histogram,
     append_seconds: Histogram,
@@ -282,7 +282,9 @@ impl<L: Log> Appender<L> {
         let has_parts = !batch.tenants().is_empty();
         if !has_parts || batch_bytes(batch.tenants()) <= self.bytes_max {
             match self.append_whole(Arc::clone(&batch)).await {
-                Err(AppendError::TooLarge { bytes_max }) if has_parts => self.learn(bytes_max)?,
+                Err(AppendError::TooLarge { bytes_max }) if has_parts => {
+                    self.lower_size_limit(bytes_max)?
+                }
                 appended => return appended.map_err(|error| self.failed(error)),
             }
         }
@@ -299,7 +301,7 @@ impl<L: Log> Appender<L> {
             match self.append_whole(Arc::clone(&batch)).await {
                 Ok(_) => has_begun = true,
                 Err(AppendError::TooLarge { bytes_max }) => {
-                    self.learn(bytes_max)?;
+                    self.lower_size_limit(bytes_max)?;
                     for part in parts(batch.tenants(), self.bytes_max).into_iter().rev() {
                         waiting.push_front(part);
                     }
@@ -321,7 +323,7 @@ impl<L: Log> Appender<L> {
         let sequence = batch.id().sequence;
         // Stored before any counter can hold the batch: a counter that holds more got it from a
         // clone.
-        self.reached.handed.store(sequence, Ordering::Release);
+        self.progress.submitted.store(sequence, Ordering::Release);
         self.batch_items.record(batch.item_count() as f64);
         let started = Instant::now();
         let BatchId {
@@ -333,7 +335,9 @@ impl<L: Log> Appender<L> {
             // No counter will ever receive a rejected batch, so a counter that holds this id got it
             // from a clone.
             if matches!(error, AppendError::Full(_) | AppendError::TooLarge { .. }) {
-                self.reached.handed.store(sequence - 1, Ordering::Release);
+                self.progress
+                    .submitted
+                    .store(sequence - 1, Ordering::Release);
             }
         })?;
         self.append_seconds.record(started.elapsed());
@@ -343,13 +347,13 @@ impl<L: Log> Appender<L> {
         }
         // Stored before any client gets its answer, so that a read that begins afterwards requires
         // this batch.
-        self.reached.confirmed.store(sequence, Ordering::Release);
+        self.progress.confirmed.store(sequence, Ordering::Release);
         self.next.sequence = sequence + 1;
         Ok(new)
     }
 
     /// Stores the size limit that the log reported.
-    fn learn(&mut self, bytes_max: usize) -> Result<(), WriteError> {
+    fn lower_size_limit(&mut self, bytes_max: usize) -> Result<(), WriteError> {
         if bytes_max >= self.bytes_max {
             let why = format!(
                 "it accepts batches of {bytes_max} bytes but rejected one that is not larger"
@@ -517,7 +521,7 @@ mod limit_tests {
         for _ in 0..2 {
             let refused = batcher.accept(Acceptance::default()).await;
             assert_eq!(refused, Err(WriteError::TooLarge(1)));
-            assert_eq!(batcher.handed(), 0, "no counter has it");
+            assert_eq!(batcher.submitted(), 0, "no counter has it");
         }
         log.bytes_max.store(usize::MAX, Ordering::Release);
         assert_eq!(batcher.submit(items(1)).await, durable(1));

@@ -97,7 +97,7 @@ impl WriteError {
 
     /// Initializes the rejection metric to 0 for each reason, so that its first increase is
     /// visible.
-    fn begin_metric() {
+    fn init_metric() {
         for error in Self::KINDS {
             let rejected = metrics::counter!(telemetry::POSTS_REJECTED, "reason" => error.reason());
             rejected.increment(0);
@@ -159,7 +159,7 @@ impl Writer {
         options: CoordinatorOptions,
         supervisor: &Supervisor,
     ) -> Self {
-        WriteError::begin_metric();
+        WriteError::init_metric();
         let shutdown = Arc::new(Shutdown::new());
         let batcher = |partition| {
             let first = BatchId {

@@ -254,7 +254,7 @@ async fn after_a_fatal_end_nothing_is_acknowledged_though_it_is_durable() {
         let batcher = batcher.clone();
         async move { batcher.submit(items(1)).await }
     });
-    until(|| batcher.handed() == 1).await;
+    until(|| batcher.submitted() == 1).await;
     shutdown.fail(Fatal::Cloned { seen: 2, handed: 1 });
     log.confirms.add_permits(1);
     assert_eq!(post.await.expect("joins"), Err(WriteError::LogEnded));
