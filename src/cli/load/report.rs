@@ -48,9 +48,9 @@ impl Report {
     fn tell(&self, text: &str, event: &Value) {
         self.progress.suspend(|| {
             if self.json {
-                print_json_error(event)
+                print_json_error(event);
             } else {
-                print_error(text)
+                print_error(text);
             }
         });
     }
@@ -59,9 +59,9 @@ impl Report {
     fn show(&self, text: &str, event: &Value) {
         self.progress.suspend(|| {
             if self.json {
-                print_json_error(event)
+                print_json_error(event);
             } else {
-                drop(print(text))
+                let _ = print(text);
             }
         });
     }

@@ -8,6 +8,23 @@ use crate::node::items;
 use crate::rabbitmq::limits::says;
 use crate::wait;
 
+/// A counter whose settings contradict the cluster's exits, and names the setting.
+fn assert_refuses_other_settings(cluster: &Cluster) {
+    for (flags, told) in [
+        ("--replicas 3", "--replicas 2 --placement neighbours"),
+        (
+            "--partitions 2 --replicas 2 --counters c1,c2,c3,+c4",
+            "--placement",
+        ),
+    ] {
+        let mut other = Cluster::prepare(Setup::beside(cluster));
+        let flags: Vec<&str> = flags.split(' ').collect();
+        let process = &mut other.start_counter("c4", &flags).process;
+        assert_eq!(process.wait().code(), Some(1));
+        assert!(process.log_tail().contains(told), "{}", process.log_tail());
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_without_settings_follow_their_cluster() {
     let setup = Setup::new().partitions(2, 2).coordinators(2);
@@ -25,20 +42,7 @@ async fn nodes_without_settings_follow_their_cluster() {
         ["c1-p0", "c2-p0", "c2-p1", "c3-p1"]
     );
     cluster.shows(1, "asd", 50, "consistency=strong").await;
-
-    for (flags, told) in [
-        ("--replicas 3", "--replicas 2 --placement neighbours"),
-        (
-            "--partitions 2 --replicas 2 --counters c1,c2,c3,+c4",
-            "--placement",
-        ),
-    ] {
-        let mut other = Cluster::prepare(Setup::beside(&cluster));
-        let flags: Vec<&str> = flags.split(' ').collect();
-        let process = &mut other.start_counter("c4", &flags).process;
-        assert_eq!(process.wait().code(), Some(1));
-        assert!(process.log_tail().contains(told), "{}", process.log_tail());
-    }
+    assert_refuses_other_settings(&cluster);
 
     // Everything stops, the broker is replaced, and one counter loses its disk.
     cluster
