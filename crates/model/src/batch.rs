@@ -183,7 +183,7 @@ fn checksum(
     tenants: &[TenantItems],
     acceptance: Option<&Acceptance>,
 ) -> u32 {
-    let mut crc = Summing::new(item_count(tenants));
+    let mut crc = BufferedCrc::new(item_count(tenants));
     crc.update(&id.partition.0.to_le_bytes());
     crc.update(&id.epoch.0.to_le_bytes());
     crc.update(&id.sequence.to_le_bytes());
@@ -200,7 +200,7 @@ fn checksum(
     crc.finish()
 }
 
-fn sum_acceptance(acceptance: &Acceptance, crc: &mut Summing) {
+fn sum_acceptance(acceptance: &Acceptance, crc: &mut BufferedCrc) {
     let (kind, named) = match &acceptance.completes {
         Completes::Nobody => (0, &[][..]),
         Completes::Unnamed => (1, &[][..]),
@@ -220,12 +220,12 @@ fn sum_acceptance(acceptance: &Acceptance, crc: &mut Summing) {
 }
 
 /// A buffered CRC-32 of many small pieces. The checksum is several times faster on long input.
-struct Summing {
+struct BufferedCrc {
     crc: crc32fast::Hasher,
-    gathered: Vec<u8>,
+    buffer: Vec<u8>,
 }
 
-impl Summing {
+impl BufferedCrc {
     /// Bytes that are collected before they are added to the checksum.
     const BYTES_MAX: usize = 4096;
 
@@ -235,30 +235,30 @@ impl Summing {
         let bytes = (items * ITEM_BYTES).min(Self::BYTES_MAX);
         Self {
             crc: crc32fast::Hasher::default(),
-            gathered: Vec::with_capacity(bytes),
+            buffer: Vec::with_capacity(bytes),
         }
     }
 
     fn update(&mut self, piece: &[u8]) {
-        self.gathered.extend_from_slice(piece);
-        if self.gathered.len() >= Self::BYTES_MAX {
-            self.crc.update(&self.gathered);
-            self.gathered.clear();
+        self.buffer.extend_from_slice(piece);
+        if self.buffer.len() >= Self::BYTES_MAX {
+            self.crc.update(&self.buffer);
+            self.buffer.clear();
         }
     }
 
     fn update_hashes(&mut self, hashes: &[ItemHash]) {
         for hashes in hashes.chunks(Self::BYTES_MAX / ITEM_HASH_BYTES) {
-            if self.gathered.len() + size_of_val(hashes) > Self::BYTES_MAX {
-                self.crc.update(&self.gathered);
-                self.gathered.clear();
+            if self.buffer.len() + size_of_val(hashes) > Self::BYTES_MAX {
+                self.crc.update(&self.buffer);
+                self.buffer.clear();
             }
-            ItemHash::append_all(hashes, &mut self.gathered);
+            ItemHash::append_all(hashes, &mut self.buffer);
         }
     }
 
     fn finish(mut self) -> u32 {
-        self.crc.update(&self.gathered);
+        self.crc.update(&self.buffer);
         self.crc.finalize()
     }
 }

@@ -107,7 +107,7 @@ impl Decimal {
     #[inline]
     fn read(text: &str, digits_max: i64) -> Result<Self, DecimalError> {
         let unsigned = text.strip_prefix('-');
-        let number = Written::of(unsigned.unwrap_or(text)).ok_or(DecimalError::Form)?;
+        let number = UnsignedLiteral::of(unsigned.unwrap_or(text)).ok_or(DecimalError::Form)?;
         let amount = number.rounded(digits_max);
         let amount = amount.filter(|amount| amount.whole < 10_i128.pow(digits_max as u32));
         let amount = amount.ok_or(DecimalError::TooLarge(digits_max))?;
@@ -116,13 +116,13 @@ impl Decimal {
 }
 
 /// A JSON number without its sign.
-struct Written<'t> {
+struct UnsignedLiteral<'t> {
     whole: &'t [u8],
     fraction: &'t [u8],
     exponent: i64,
 }
 
-impl<'t> Written<'t> {
+impl<'t> UnsignedLiteral<'t> {
     fn of(text: &'t str) -> Option<Self> {
         let digits = |text: &'t [u8]| {
             let count = text.iter().take_while(|byte| byte.is_ascii_digit()).count();

@@ -44,12 +44,12 @@ impl<'b> Fields<'b> {
         let name_bytes = usize::from(u16::from_le_bytes(self.take()?));
         let name = std::str::from_utf8(self.take_slice(name_bytes)?)
             .map_err(|_| Malformed("tenant name is not UTF-8"))?;
-        let tenant = GroupName::new(name).map_err(|_| Malformed("invalid tenant name"))?;
+        let group = GroupName::new(name).map_err(|_| Malformed("invalid tenant name"))?;
         let count = u32::from_le_bytes(self.take()?) as usize;
         let hashes = self.take_slice(count.saturating_mul(ITEM_HASH_BYTES))?;
         match hashes.as_chunks() {
             ([], _) => Err(Malformed("tenant without items")),
-            (hashes, _) => Ok((tenant, hashes)),
+            (hashes, _) => Ok((group, hashes)),
         }
     }
 

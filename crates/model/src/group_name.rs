@@ -32,7 +32,7 @@ use crate::reading::{VersionParts, split_at};
 /// Sorts before every character that a tenant's name can contain.
 const SEPARATOR: char = '\x01';
 /// Separates a version from an id. Neither can contain this character.
-const BEFORE_ID: char = '\0';
+const ID_SEPARATOR: char = '\0';
 const DIGITS: usize = 4;
 const DIGIT_BITS: usize = Quarter::BITS as usize / DIGITS;
 const ZERO: u8 = b'0';
@@ -207,7 +207,7 @@ impl GroupName {
         name.push(SEPARATOR);
         name.push_str(text);
         if let Some(id) = id.filter(|_| !version.is_void()) {
-            name.push(BEFORE_ID);
+            name.push(ID_SEPARATOR);
             name.push_str(id);
         }
         Self(name.into())
@@ -355,10 +355,12 @@ pub(crate) fn tenant_of(name: &str) -> &str {
 fn split_reading(name: &str) -> Option<(&str, Option<&str>)> {
     let rest = name.strip_prefix(char::from(GroupKind::Readings.prefix()?))?;
     let (_, reading) = split_at(rest, SEPARATOR as u8)?;
-    Some(match memchr::memrchr(BEFORE_ID as u8, reading.as_bytes()) {
-        Some(at) => (reading.get(..at)?, reading.get(at + 1..)),
-        None => (reading, None),
-    })
+    Some(
+        match memchr::memrchr(ID_SEPARATOR as u8, reading.as_bytes()) {
+            Some(at) => (reading.get(..at)?, reading.get(at + 1..)),
+            None => (reading, None),
+        },
+    )
 }
 
 #[inline]

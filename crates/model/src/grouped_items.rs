@@ -135,12 +135,15 @@ impl GroupedItems {
     fn combined<G: Borrow<TenantItems>>(groups: &[G], mut visit: impl FnMut(usize)) -> Self {
         let names = groups.iter().map(|group| group.borrow().tenant.as_str());
         let mut sorted = Vec::new();
-        each_ascending(&names.collect::<Vec<_>>(), |places| {
-            let parts = places.iter().map(|place| &groups[*place].borrow().hashes);
-            let tenant = groups[places[0]].borrow().tenant.clone();
+        each_ascending(&names.collect::<Vec<_>>(), |indexes| {
+            let parts = indexes.iter().map(|index| &groups[*index].borrow().hashes);
+            let group = groups[indexes[0]].borrow().tenant.clone();
             let hashes = concatenated(parts.map(ItemHashes::as_slice));
-            sorted.push(TenantItems { tenant, hashes });
-            places.iter().copied().for_each(&mut visit);
+            sorted.push(TenantItems {
+                tenant: group,
+                hashes,
+            });
+            indexes.iter().copied().for_each(&mut visit);
         });
         Self(sorted)
     }
@@ -187,7 +190,7 @@ impl GroupedItems {
             runs.extend(items.iter().map(|group| (post, group.hashes.len() as u32)));
         }
         shares.runs.reserve(runs.len());
-        let merged = Self::combined(&groups, |place| shares.runs.push(runs[place]));
+        let merged = Self::combined(&groups, |index| shares.runs.push(runs[index]));
         (merged, shares)
     }
 
@@ -201,15 +204,15 @@ impl GroupedItems {
         let mut parts: Vec<_> = parts.collect();
         for group in self.0 {
             let of_tenant = partitioning.of_recent_tenant(&group.tenant);
-            let place = |hash: &ItemHash| usize::from(of_tenant.of(hash).0);
-            let first = group.hashes.first().map_or(0, place);
-            if group.hashes.iter().all(|hash| place(hash) == first) {
+            let index = |hash: &ItemHash| usize::from(of_tenant.of(hash).0);
+            let first = group.hashes.first().map_or(0, index);
+            if group.hashes.iter().all(|hash| index(hash) == first) {
                 let (_, Self(part)) = &mut parts[first];
                 part.push(group);
                 continue;
             }
             for &hash in &group.hashes {
-                let (_, Self(part)) = &mut parts[place(&hash)];
+                let (_, Self(part)) = &mut parts[index(&hash)];
                 match part.last_mut() {
                     Some(last) if last.tenant == group.tenant => last.hashes.push(hash),
                     _ => part.push(TenantItems {
@@ -235,10 +238,10 @@ impl Marks {
         Self(SmallVec::from_elem(0, items.div_ceil(64)))
     }
 
-    /// Marks the item at `place`. An index beyond the batch is ignored.
-    pub fn mark(&mut self, place: usize) {
-        if let Some(bits) = self.0.get_mut(place / 64) {
-            *bits |= 1 << (place % 64);
+    /// Marks the item at `index`. An index beyond the batch is ignored.
+    pub fn mark(&mut self, index: usize) {
+        if let Some(bits) = self.0.get_mut(index / 64) {
+            *bits |= 1 << (index % 64);
         }
     }
 
@@ -252,13 +255,13 @@ impl Marks {
     /// The number of marked items from `begin` (included) to `end` (excluded).
     fn count(&self, begin: usize, end: usize) -> u64 {
         let mut count = 0;
-        let mut place = begin;
-        while place < end {
-            let bits = self.0.get(place / 64).copied().unwrap_or_default();
-            let next = end.min((place / 64 + 1) * 64);
-            let kept = u64::MAX >> (64 - (next - place));
-            count += u64::from((bits >> (place % 64) & kept).count_ones());
-            place = next;
+        let mut index = begin;
+        while index < end {
+            let bits = self.0.get(index / 64).copied().unwrap_or_default();
+            let next = end.min((index / 64 + 1) * 64);
+            let kept = u64::MAX >> (64 - (next - index));
+            count += u64::from((bits >> (index % 64) & kept).count_ones());
+            index = next;
         }
         count
     }
@@ -361,10 +364,10 @@ mod tests {
             });
             let items: Vec<_> = items.collect();
             let mut marks = Marks::none_of(items.len());
-            for (place, item) in items.into_iter().enumerate() {
-                prop_assert_eq!(marks.count(place, place + 1), 0);
+            for (index, item) in items.into_iter().enumerate() {
+                prop_assert_eq!(marks.count(index, index + 1), 0);
                 if seen.insert(item) {
-                    marks.mark(place);
+                    marks.mark(index);
                 }
             }
             let new = NewItems { count: seen.len() as u64, marks, misses: Vec::new() };

@@ -54,8 +54,12 @@ impl Grouper {
         let hashes = std::mem::take(&mut self.ids).finish();
         let stretches = self.stretches.as_slice();
         if let [only] = stretches {
-            let tenant = self.group_name(only);
-            return vec![TenantItems { tenant, hashes }].into();
+            let group = self.group_name(only);
+            return vec![TenantItems {
+                tenant: group,
+                hashes,
+            }]
+            .into();
         }
         let hashes_of = |at: &usize| {
             let end = stretches
@@ -72,8 +76,11 @@ impl Grouper {
             of_tenant.sort_by_key(quarter);
             for of_group in of_tenant.chunk_by(|one, next| quarter(one) == quarter(next)) {
                 let hashes = concatenated(of_group.iter().map(hashes_of));
-                let tenant = self.group_name(&stretches[of_group[0]]);
-                groups.push(TenantItems { tenant, hashes });
+                let group = self.group_name(&stretches[of_group[0]]);
+                groups.push(TenantItems {
+                    tenant: group,
+                    hashes,
+                });
             }
         });
         groups.into()
@@ -116,7 +123,8 @@ mod tests {
                 let group = quarter.map_or(name.clone().into(), |quarter| name.sightings(quarter));
                 map.entry(group).or_default().push(ItemHash::of_id(id));
             }
-            let groups = map.into_iter().map(|(tenant, hashes)| TenantItems { tenant, hashes });
+            let groups =
+                map.into_iter().map(|(group, hashes)| TenantItems { tenant: group, hashes });
             prop_assert_eq!(&grouper.finish()[..], groups.collect::<Vec<_>>());
         }
     }

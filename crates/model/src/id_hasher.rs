@@ -49,7 +49,7 @@ struct Waiting {
     blocks: [[u8; BLOCK_BYTES]; LANES],
     lengths: [u32; LANES],
     /// The index of each id's hash in the output.
-    places: [usize; LANES],
+    indexes: [usize; LANES],
 }
 
 impl ItemHash {
@@ -77,7 +77,7 @@ impl IdHasher {
         waiting.blocks[lane] = [0; BLOCK_BYTES];
         waiting.blocks[lane][..id.len()].copy_from_slice(id.as_bytes());
         waiting.lengths[lane] = id.len() as u32;
-        waiting.places[lane] = self.hashes.len();
+        waiting.indexes[lane] = self.hashes.len();
         waiting.count += 1;
         self.hashes.push(ItemHash([0; ITEM_HASH_BYTES]));
         if waiting.count == LANES {
@@ -99,7 +99,7 @@ impl Waiting {
             count: 0,
             blocks: [[0; BLOCK_BYTES]; LANES],
             lengths: [0; LANES],
-            places: [0; LANES],
+            indexes: [0; LANES],
         })
     }
 
@@ -112,8 +112,8 @@ impl Waiting {
         }
         let mut output = [[0; LANES]; HASH_WORDS];
         compress_all(&words, &self.lengths, &mut output);
-        for (lane, place) in self.places[..self.count].iter().enumerate() {
-            for (bytes, word) in hashes[*place].0.as_chunks_mut().0.iter_mut().zip(&output) {
+        for (lane, index) in self.indexes[..self.count].iter().enumerate() {
+            for (bytes, word) in hashes[*index].0.as_chunks_mut().0.iter_mut().zip(&output) {
                 *bytes = word[lane].to_le_bytes();
             }
         }

@@ -61,7 +61,8 @@ strings! {
     CounterName, "a counter's name", |name, to| to.serialize_str(name.as_str()), CounterName::new;
     Decimal, "a decimal number", |amount, to| to.collect_str(amount),
         |text: &str| Decimal::sum(text).ok();
-    Version, "a version of a reading", |version, to| to.serialize_str(version.as_str()), Version::read;
+    Version, "a version of a reading", |version, to| to.serialize_str(version.as_str()),
+        Version::read;
     ValueSet, "a set of values in base64", |set, to| to.collect_str(set), ValueSet::read;
 }
 

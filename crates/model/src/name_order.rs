@@ -19,37 +19,37 @@ fn each_after(
     names: &[&str],
     keys: &mut [u128],
     skipped: usize,
-    places: &mut Vec<usize>,
+    indexes: &mut Vec<usize>,
     each: &mut impl FnMut(&mut [usize]),
 ) {
-    let place = |key: &u128| *key as u32 as usize;
-    let rest = |key: &u128| &names[place(key)].as_bytes()[skipped..];
+    let index = |key: &u128| *key as u32 as usize;
+    let rest = |key: &u128| &names[index(key)].as_bytes()[skipped..];
     // Names often share a prefix: `tenant-17`, `tenant-4`.
-    let common = common_bytes(keys.iter().map(rest));
+    let common = common_prefix_len(keys.iter().map(rest));
     for key in &mut *keys {
-        *key = head(&rest(key)[common..]) | place(key) as u128;
+        *key = head(&rest(key)[common..]) | index(key) as u128;
     }
     keys.sort_unstable();
-    for alike in keys.chunk_by_mut(|one, next| one >> u32::BITS == next >> u32::BITS) {
+    for tied in keys.chunk_by_mut(|one, next| one >> u32::BITS == next >> u32::BITS) {
         // Two trailing zeros are padding: the names end within the head, so they are equal.
-        if alike.len() > 1 && (alike[0] >> u32::BITS) as u16 != 0 {
+        if tied.len() > 1 && (tied[0] >> u32::BITS) as u16 != 0 {
             each_after(
                 names,
-                alike,
+                tied,
                 skipped + common + HEAD_BYTES - 1,
-                places,
+                indexes,
                 each,
             );
         } else {
-            places.clear();
-            places.extend(alike.iter().map(place));
-            each(places);
+            indexes.clear();
+            indexes.extend(tied.iter().map(index));
+            each(indexes);
         }
     }
 }
 
 /// The length of the names' longest common prefix.
-fn common_bytes<'n>(mut names: impl Iterator<Item = &'n [u8]>) -> usize {
+fn common_prefix_len<'n>(mut names: impl Iterator<Item = &'n [u8]>) -> usize {
     let mut common = names.next().unwrap_or_default();
     for name in names {
         if common.is_empty() {
@@ -92,11 +92,11 @@ mod tests {
             let names: Vec<String> = ends.iter().map(|end| format!("{start}{end}")).collect();
             let names: Vec<&str> = names.iter().map(String::as_str).collect();
             let mut map = BTreeMap::<_, Vec<_>>::new();
-            for (place, name) in names.iter().enumerate() {
-                map.entry(name).or_default().push(place);
+            for (index, name) in names.iter().enumerate() {
+                map.entry(name).or_default().push(index);
             }
             let mut found = Vec::new();
-            each_ascending(&names, |places| found.push(places.to_vec()));
+            each_ascending(&names, |indexes| found.push(indexes.to_vec()));
             prop_assert_eq!(found, map.into_values().collect::<Vec<_>>());
         }
     }

@@ -18,9 +18,9 @@ use super::{GroupName, ItemHash};
 pub const PARTITIONS_MAX: u16 = 1024;
 
 /// Capacity of the per-thread cache of tenant hashes: a table of 16,384 slots, 650 kB.
-const REMEMBERED_MAX: usize = 14_000;
+const CACHED_TENANTS_MAX: usize = 14_000;
 /// Maximum length of a cached name, in bytes. Long names take memory outside the table.
-const REMEMBERED_BYTES_MAX: usize = 64;
+const CACHED_NAME_BYTES_MAX: usize = 64;
 
 thread_local! {
     /// The hashes of the tenants in recent posts. In a body with many tenants, their names take
@@ -102,10 +102,10 @@ impl Partitioning {
         let hash = TENANT_HASHES.with_borrow_mut(|hashes| {
             hashes.get(tenant.as_str()).copied().unwrap_or_else(|| {
                 let hash = ItemHash::of_id(tenant.as_str());
-                if hashes.len() == REMEMBERED_MAX {
+                if hashes.len() == CACHED_TENANTS_MAX {
                     hashes.clear();
                 }
-                if tenant.as_str().len() <= REMEMBERED_BYTES_MAX {
+                if tenant.as_str().len() <= CACHED_NAME_BYTES_MAX {
                     hashes.insert(tenant.into(), hash);
                 }
                 hash
@@ -212,12 +212,12 @@ mod tests {
 
     #[test]
     fn a_remembered_tenant_is_divided_like_any_other() {
-        for number in (0..2 * REMEMBERED_MAX).flat_map(|number| [number, number / 2]) {
+        for number in (0..2 * CACHED_TENANTS_MAX).flat_map(|number| [number, number / 2]) {
             let tenant = TenantName::new(&number.to_string()).expect("valid");
             let partitioning = Partitioning::new(1 + (number % 64) as u16).expect("valid");
             let expected = partitioning.of_tenant(tenant.as_str());
             assert_eq!(partitioning.of_recent_tenant(&tenant), expected);
-            assert!(TENANT_HASHES.with_borrow(HashMap::len) <= REMEMBERED_MAX);
+            assert!(TENANT_HASHES.with_borrow(HashMap::len) <= CACHED_TENANTS_MAX);
         }
     }
 

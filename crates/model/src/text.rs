@@ -33,8 +33,8 @@ pub fn is_unambiguous(address: &str) -> bool {
     let rest = address.split_once("://").map_or(address, |(_, rest)| rest);
     let authority_bytes = rest.find(['/', '?', '#']).unwrap_or(rest.len());
     let (authority, behind) = rest.split_at(authority_bytes);
-    let at_once = authority.matches('@').count() <= 1;
-    at_once && !behind.contains(['@', '#']) && is_percent_encoded(rest)
+    let has_at_most_one_at = authority.matches('@').count() <= 1;
+    has_at_most_one_at && !behind.contains(['@', '#']) && is_percent_encoded(rest)
 }
 
 /// Escapes a user's text as a single-line CSV field that no spreadsheet evaluates as a formula.

@@ -57,10 +57,10 @@ impl From<Malformed> for TokenError {
 
 /// Calls `take` with a zeroed buffer of `length` bytes. For a token with one partition, the buffer
 /// is on the stack.
-fn with_room<T>(length: usize, take: impl FnOnce(&mut [u8]) -> T) -> T {
-    let mut few = [0; 64];
-    match few.get_mut(..length) {
-        Some(room) => take(room),
+fn with_buffer<T>(length: usize, take: impl FnOnce(&mut [u8]) -> T) -> T {
+    let mut on_stack = [0; 64];
+    match on_stack.get_mut(..length) {
+        Some(buffer) => take(buffer),
         None => take(&mut vec![0; length]),
     }
 }
@@ -82,7 +82,7 @@ impl Token {
     /// Calls `take` with the token's text, which needs no allocation if there is one partition.
     fn with_text<T>(&self, take: impl FnOnce(&str) -> T) -> T {
         let bytes = self.encode();
-        with_room(BASE64URL_NOPAD.encode_len(bytes.len()), |text| {
+        with_buffer(BASE64URL_NOPAD.encode_len(bytes.len()), |text| {
             take(BASE64URL_NOPAD.encode_mut_str(&bytes, text))
         })
     }
@@ -96,7 +96,7 @@ impl Token {
             return Err(TokenError::Damaged);
         }
         let length = BASE64URL_NOPAD.decode_len(text.len());
-        with_room(length.map_err(|_| TokenError::Damaged)?, |bytes| {
+        with_buffer(length.map_err(|_| TokenError::Damaged)?, |bytes| {
             let decoded = BASE64URL_NOPAD.decode_mut(text.as_bytes(), bytes);
             decoded.map_err(|_| TokenError::Damaged)?;
             Self::decode_bytes(bytes)

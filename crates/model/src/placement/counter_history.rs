@@ -136,9 +136,9 @@ impl CounterHistory {
                 let before = std::mem::take(&mut holders.present);
                 for (counter, since) in before {
                     if next.contains(&counter) {
-                        drop(holders.present.insert(counter, since))
+                        holders.present.insert(counter, since);
                     } else {
-                        drop(holders.former.insert((counter, since)))
+                        holders.former.insert((counter, since));
                     }
                 }
                 for counter in next {
