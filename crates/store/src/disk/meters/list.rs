@@ -92,11 +92,15 @@ fn entry_of(line: &ChunkRow<'_>, asked: &ListOf) -> Option<Entry> {
                 .map_or("", |(_, text)| text),
         )
     });
-    let version = match asked.meters.is_empty() {
-        _ if !passes => return None,
-        true => line.version(),
-        false if meters_of(line.shape).any(is_asked) => line.version().only_in(is_asked)?,
-        false => return None,
+    if !passes {
+        return None;
+    }
+    let version = if asked.meters.is_empty() {
+        line.version()
+    } else if meters_of(line.shape).any(is_asked) {
+        line.version().only_in(is_asked)?
+    } else {
+        return None;
     };
     Some(Entry {
         hash: line.hash,

@@ -36,13 +36,15 @@ impl Intact {
         let all = manifest.runs.iter().map(|run| run.keys);
         let keys = all.fold(0, u64::saturating_add).saturating_sub(self.keys);
         let (number, commit) = (manifest.checkpoint, manifest.commit);
-        let items = match manifest.is_dated && keys > 0 {
+        let items = if !manifest.is_dated || keys == 0 {
+            Some(keys)
+        } else if manifest.has_deletions {
             // Which intact ids the checkpoint counts depends on erasure marks, which may be lost.
-            true if manifest.has_deletions => None,
-            true => checkpoint::read(files, number, commit, manifest.partitioning)
+            None
+        } else {
+            checkpoint::read(files, number, commit, manifest.partitioning)
                 .map(|before| before.items().saturating_sub(self.items).min(keys))
-                .ok(),
-            false => Some(keys),
+                .ok()
         };
         Loss {
             items: items.unwrap_or(keys),
