@@ -33,7 +33,7 @@ macro_rules! layout {
                     bytes[at..at + field.len()].copy_from_slice(&field);
                     at += field.len();
                 )+
-                debug_assert_eq!(at, Self::BYTES);
+                assert_eq!(at, Self::BYTES, "the fields must fill their layout");
                 bytes
             }
 

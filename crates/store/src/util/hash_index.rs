@@ -126,7 +126,7 @@ impl HashIndex {
     /// Adds a value. Its position must be new, and less than the capacity.
     #[inline(always)]
     pub(crate) fn insert(&mut self, hash: u64, place: usize) {
-        debug_assert!(place < self.capacity, "the index is full");
+        assert!(place < self.capacity, "the index is full");
         let entry = hash as u32 & self.tag_mask | (place as u32 + 1);
         let buckets: &mut [Bucket] = self.slots.as_chunks_mut().0.as_chunks_mut().0;
         let mut at = home(hash, buckets.len());
@@ -198,6 +198,13 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    #[should_panic(expected = "the index is full")]
+    fn a_position_beyond_the_capacity_panics() {
+        let mut index = HashIndex::new(1, []);
+        index.insert(0, index.capacity());
+    }
 
     /// Many of them share a tag, or a bucket at either end.
     fn hash() -> impl Strategy<Value = u64> {

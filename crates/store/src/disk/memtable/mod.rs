@@ -176,6 +176,7 @@ impl KeySet {
 
     /// Adds keys, which must be absent and differ from each other.
     pub(crate) fn insert_absent(&mut self, keys: &[Key]) {
+        // Debug builds only, because the check costs a second lookup for every new key.
         debug_assert!(!keys.iter().any(|key| self.contains(key)), "inserted again");
         self.reserve(keys.len());
         let hashes = keys.iter().map(|key| mix(key, self.seeds));

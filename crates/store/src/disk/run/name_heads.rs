@@ -52,7 +52,7 @@ impl NameHeads {
     /// Narrows each search to the first of `names` that is greater than its group. `names` must be
     /// the names that the heads were built from.
     pub(crate) fn search(&self, names: &[GroupName], searches: &mut [Search<'_>]) {
-        debug_assert_eq!(names.len(), self.heads.len());
+        assert_eq!(names.len(), self.heads.len(), "each name must have a head");
         for search in &mut *searches {
             search.head = head(search.group.as_str(), self.prefix.len());
             search.range = 0..self.sample.len();
