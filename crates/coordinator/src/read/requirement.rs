@@ -223,6 +223,10 @@ impl SessionRequirement {
 
     /// Drops what was never acknowledged from the requirement.
     pub(crate) fn drop_all(&self, never_acknowledged: &Requirement) {
+        // This coordinator's batches are acknowledged or still in flight, so they stay required.
+        let is_own = |(_, epoch, _)| epoch == self.epoch;
+        let drops_own = never_acknowledged.iter().any(is_own);
+        assert!(!drops_own, "own batches must stay in the read requirement");
         let mut state = self.state.lock();
         state.shown = state.shown.minus(never_acknowledged);
         if let Some(floor) = &mut state.floor {

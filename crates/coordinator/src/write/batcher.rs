@@ -257,6 +257,9 @@ impl<L: Log> Appender<L> {
             }
         };
         let sequence = self.next.sequence - 1;
+        // A token with an earlier sequence would let a read miss acknowledged items.
+        let confirmed = self.progress.confirmed.load(Ordering::Acquire);
+        assert_eq!(sequence, confirmed, "a token must name the last batch");
         let misses = new.as_ref().map(|new| shares.misses_of_posts(new));
         let mut misses = misses.unwrap_or_default().into_iter();
         let mut of_posts = new
@@ -321,6 +324,9 @@ impl<L: Log> Appender<L> {
             return Err(AppendError::OutcomeUnknown);
         }
         let sequence = batch.id().sequence;
+        // A skipped sequence would be a permanent hole, and a repeated sequence a fork.
+        let confirmed = self.progress.confirmed.load(Ordering::Acquire);
+        assert_eq!(sequence, confirmed + 1, "sequences must be consecutive");
         // Stored before any counter can hold the batch: a counter that holds more got it from a
         // clone.
         self.progress.submitted.store(sequence, Ordering::Release);
@@ -397,6 +403,9 @@ fn seal(id: BatchId, posts: &mut [PendingPayload]) -> (Batch, Shares) {
         let batch = Batch::accepting(id, now_ms(), std::mem::take(acceptance));
         return (batch, Shares::default());
     }
+    // An acceptance among other payloads would be acknowledged without being appended.
+    let has_items = |post: &PendingPayload| matches!(post.payload, Payload::Items(_));
+    assert!(posts.iter().all(has_items), "an acceptance must be alone");
     let items = posts.iter_mut().map(|post| match &mut post.payload {
         Payload::Items(items) => std::mem::take(items),
         Payload::Acceptance(_) => GroupedItems::default(),
