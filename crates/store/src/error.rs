@@ -94,14 +94,14 @@ pub enum StoreError {
         /// The panic's message.
         detail: String,
     },
-    /// A new run broke an invariant, so it was not added to the store.
+    /// A new run or manifest broke an invariant, so it was not added to the store.
     #[error(
         "{} was discarded because {detail}; no data was changed. Run `headcount verify`, and \
          report a bug if it finds no damage",
         path.display()
     )]
     Unsound {
-        /// The unfinished run.
+        /// The unfinished file.
         path: PathBuf,
         /// The invariant that it broke.
         detail: &'static str,

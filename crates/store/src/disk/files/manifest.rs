@@ -187,6 +187,27 @@ impl Manifest {
         }
     }
 
+    /// The invariant that this manifest would break by replacing `previous`, if any.
+    pub(crate) fn broken_invariant(&self, previous: &Self) -> Option<&'static str> {
+        let mut runs = Vec::from_iter(self.runs.iter().map(|run| run.number));
+        runs.sort_unstable();
+        let mut files = runs.iter().chain([&self.checkpoint, &self.epochs]);
+        if self.commit < previous.commit || self.first_segment < previous.first_segment {
+            Some("its position in the journal went back")
+        } else if self.commit > previous.commit
+            && (self.checkpoint == previous.checkpoint
+                || self.first_segment == previous.first_segment)
+        {
+            Some("its commit advanced without a new checkpoint and segment")
+        } else if !runs.is_sorted_by(|one, next| one < next) {
+            Some("it lists a run twice")
+        } else if files.any(|number| *number >= self.next_number) {
+            Some("it lists a file whose number would be used again")
+        } else {
+            None
+        }
+    }
+
     /// Replaces the manifest on disk.
     pub(crate) fn write(&self, files: &dyn Files) -> Result<(), StoreError> {
         // The names of the files in the manifest must be durable before the name of the manifest

@@ -29,13 +29,13 @@ use self::purge_state::Purge;
 use self::recovered::Recovered;
 use crate::disk::DiskOptions;
 use crate::disk::files::generation;
-use crate::disk::files::manifest::Manifest;
+use crate::disk::files::manifest::{self, Manifest};
 use crate::disk::memtable::Memtable;
 use crate::disk::run::filters::{self, Filters};
 use crate::disk::run::{self, Run};
 use crate::disk::scan::cache::UsageCache;
 use crate::fs::dir_lock::DirLock;
-use crate::fs::vfs::Files;
+use crate::fs::vfs::{Files, TEMPORARY};
 use crate::state::checkpoint;
 use crate::state::epoch_file;
 use crate::state::growth_sample::GrowthSample;
@@ -248,6 +248,11 @@ impl Shared {
         let mut next = manifest.clone();
         change(&mut next);
         next.next_number = self.next_number.load(Ordering::Relaxed);
+        // An error, not a panic: the stored manifest may have been wrong despite its checksum.
+        if let Some(detail) = next.broken_invariant(&manifest) {
+            let path = self.files.path(&format!("{}{TEMPORARY}", manifest::NAME));
+            return Err(StoreError::Unsound { path, detail });
+        }
         self.check_dir()?;
         next.write(&*self.files)?;
         self.check_dir()?;
