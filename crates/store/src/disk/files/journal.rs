@@ -74,6 +74,8 @@ pub(crate) struct Journal {
     name: String,
     id: FileId,
     pub(crate) segment: u64,
+    /// The number that the next appended commit must have.
+    next_commit: u64,
     salt: u64,
     position: u64,
     /// The length of the file. All bytes before it were written at least once.
@@ -146,6 +148,7 @@ impl Journal {
             file,
             name,
             segment,
+            next_commit: base,
             salt: head.salt,
             position: HEAD_BYTES as u64,
             written,
@@ -163,6 +166,8 @@ impl Journal {
         keys: &[Key],
         older: &[Earliest],
     ) -> Result<(), StoreError> {
+        // Recovery refuses a segment with a gap or a repetition.
+        assert_eq!(commit, self.next_commit, "commits must be consecutive");
         if !record::encode(&mut self.record, self.salt, commit, staged, keys, older) {
             return Err(StoreError::CommitTooLarge {
                 bytes_max: record::PAYLOAD_BYTES_MAX as u64,
@@ -181,6 +186,7 @@ impl Journal {
         }
         self.file.sync()?;
         self.position = end;
+        self.next_commit = commit.wrapping_add(1);
         // Releases the memory of a huge commit.
         self.record.shrink_to(CHUNK_BYTES);
         Ok(())
@@ -426,6 +432,7 @@ impl SegmentReader {
             file: self.file,
             name: name(self.segment),
             segment: self.segment,
+            next_commit: self.next_commit,
             salt: self.salt,
             position: self.position,
             written: self.len.max(self.position),

@@ -10,6 +10,7 @@ mod crash;
 mod events;
 mod examine;
 mod garbage;
+mod invariants;
 mod journal;
 mod limits;
 mod memory;

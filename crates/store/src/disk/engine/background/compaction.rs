@@ -302,6 +302,12 @@ impl<'m> Merge<'m> {
         shared.rewritten_keys.fetch_add(keys, Ordering::Relaxed);
         let is_input = |number: u64| inputs.iter().any(|run| run.number == number);
         let manifest = shared.change_manifest(|next| {
+            // An input that was already replaced would leave its keys in two runs.
+            let is_listed = |number| next.runs.iter().any(|run| run.number == number);
+            assert!(
+                inputs.iter().all(|run| is_listed(run.number)),
+                "the inputs of a compaction must be in the manifest"
+            );
             next.runs.retain(|run| !is_input(run.number));
             next.runs.extend(output.as_ref().map(RunEntry::from));
         })?;

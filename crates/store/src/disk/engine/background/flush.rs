@@ -172,6 +172,12 @@ fn write(
     of_run: u64,
     of_checkpoint: u64,
 ) -> Result<(), StoreError> {
+    // A second flush of one memtable would store its keys twice.
+    let frozen = shared.version().frozen.clone();
+    assert!(
+        frozen.is_some_and(|frozen| Arc::ptr_eq(&frozen, &flush.memtable)),
+        "a flush must write the frozen memtable"
+    );
     let run = write_run(shared, flush, of_run)?.map(Arc::new);
     let (bytes, spill) = shared.write_checkpoint(&flush.image, of_checkpoint)?;
     let _manifest = shared.change_manifest(|next| {

@@ -10,7 +10,6 @@ use std::time::Instant;
 use parking_lot::RwLock;
 
 use super::DiskStore;
-use crate::StoreError;
 use crate::disk::engine::shared::last_reserve::PAGE_BYTES;
 use crate::disk::engine::shared::{Flush, Stop};
 use crate::disk::files::journal::Journal;
@@ -20,6 +19,7 @@ use crate::disk::meters::staged::StagedReadings;
 use crate::disk::run::kinds;
 use crate::state::checkpoint::Image;
 use crate::state::earliest::Earliest;
+use crate::{CommittedState, StoreError};
 use headcount_model::{GroupName, Position};
 
 /// Number of staged keys that keep their memory between commits.
@@ -65,6 +65,7 @@ impl DiskStore {
                 committed.position.revive(key, part);
             }
             committed.apply(&self.staged, &memtable.tenants);
+            self.assert_position_reached(&committed);
             hidden += memtable.tenants.hidden(erased);
             committed.totals -= hidden;
             self.shared.commit.store(self.commit, Ordering::Release);
@@ -72,6 +73,20 @@ impl DiskStore {
         self.sample_growth();
         self.forget_staged();
         Ok(())
+    }
+
+    /// Asserts that `committed` has reached the position that the write batch was judged against.
+    /// An epoch that went back would let its batches be applied twice.
+    fn assert_position_reached(&self, committed: &CommittedState) {
+        for (partition, epoch, staged) in self.staged_position.iter() {
+            let live = committed.position().live().get(partition, epoch);
+            // Only the ends are compared: `includes` is quadratic in the number of holes.
+            let is_reached = live.is_some_and(|live| {
+                live.sequences.prefix() >= staged.sequences.prefix()
+                    && live.sequences.last() >= staged.sequences.last()
+            });
+            assert!(is_reached, "the position must not go back in epoch {epoch}");
+        }
     }
 
     fn sample_growth(&self) {
@@ -202,6 +217,10 @@ impl DiskStore {
     /// commits down.
     pub(crate) fn freeze(&mut self) -> Result<(), StoreError> {
         self.shared.wait_for_flush()?;
+        assert!(
+            self.shared.version().frozen.is_none(),
+            "a freeze must not replace an unflushed memtable"
+        );
         let ahead_bytes = self.shared.options.journal_ahead_bytes;
         let (segment, base) = (self.journal.segment + 1, self.commit + 1);
         let of_spare = &self.shared.spare_bytes;
