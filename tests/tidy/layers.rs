@@ -13,8 +13,10 @@ type Name = Vec<String>;
 
 fn module_of(path: &str) -> Option<Name> {
     let (package, rest) = path.strip_suffix(".rs")?.split_once("src/")?;
-    let names = rest.split('/').filter(|it| !["lib", "mod"].contains(it));
-    let is_support = |name: &str| TEST_SUPPORT.iter().any(|it| name.ends_with(it));
+    let names = rest
+        .split('/')
+        .filter(|name| !["lib", "mod"].contains(name));
+    let is_support = |name: &str| TEST_SUPPORT.iter().any(|suffix| name.ends_with(suffix));
     let is_product = package.is_empty() || package.starts_with("crates/");
     let module = [format!("{package}src")].into_iter();
     (is_product && !names.clone().any(is_support))
@@ -25,10 +27,10 @@ fn module_of(path: &str) -> Option<Name> {
 fn imports(module: &Name, text: &str) -> Vec<Name> {
     let declarations = text
         .split("\npub use ")
-        .flat_map(|it| it.split("\npub(crate) use "));
-    let declarations = declarations.flat_map(|it| it.split("\nuse ")).skip(1);
+        .flat_map(|part| part.split("\npub(crate) use "));
+    let declarations = declarations.flat_map(|part| part.split("\nuse ")).skip(1);
     let mut imports = Vec::new();
-    for declaration in declarations.filter_map(|it| it.split(';').next()) {
+    for declaration in declarations.filter_map(|part| part.split(';').next()) {
         let (prefix, names) = declaration.split_once('{').unwrap_or(("", declaration));
         for name in names.split(',') {
             let mut import = module.clone();
@@ -60,7 +62,9 @@ fn cycles(files: &BTreeMap<String, String>) -> Vec<String> {
         for import in imports {
             let (last, parent) = import.split_last().expect("a crate");
             let mut exports = modules.get(parent).into_iter().flatten();
-            let import = exports.find(|it| it.last() == Some(last)).unwrap_or(import);
+            let import = exports
+                .find(|export| export.last() == Some(last))
+                .unwrap_or(import);
             let shared = module
                 .iter()
                 .zip(import)
@@ -75,11 +79,15 @@ fn cycles(files: &BTreeMap<String, String>) -> Vec<String> {
         let (mut seen, mut open) = (BTreeSet::new(), vec![start]);
         while let Some(next) = open.pop() {
             let imported = edges.get(next).into_iter().flatten();
-            open.extend(imported.filter(|it| seen.insert(**it)));
+            open.extend(imported.filter(|import| seen.insert(**import)));
         }
         seen.contains(end)
     };
-    let is_folder = |name: &[String]| modules.keys().any(|it| it[..it.len() - 1] == *name);
+    let is_folder = |name: &[String]| {
+        modules
+            .keys()
+            .any(|module| module[..module.len() - 1] == *name)
+    };
     let mut cycles = Vec::new();
     for (folder, imported) in edges.iter().filter(|(name, _)| is_folder(name)) {
         for other in imported.iter().filter(|other| leads_to(other, folder)) {

@@ -74,7 +74,11 @@ pub fn plain_request(input: &[u8]) -> bool {
     let read = Mutex::new(Vec::new());
     let note = async |request: Request<Incoming>| {
         let (mut parts, body) = request.into_parts();
-        let body = body.collect().await.ok().map(|it| it.to_bytes().to_vec());
+        let body = body
+            .collect()
+            .await
+            .ok()
+            .map(|body| body.to_bytes().to_vec());
         parts.headers.remove(header::CONTENT_LENGTH);
         let query = parts.uri.query().unwrap_or_default();
         let line = format!("{} {} {query}", parts.method, parts.uri.path());

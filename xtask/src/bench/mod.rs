@@ -173,7 +173,9 @@ fn command_line() -> String {
 fn resumed(workspace: &Workspace, path: &Path) -> Result<Results, String> {
     fn measuring(command: &str) -> impl Iterator<Item = &str> {
         let others = ["--resume", "--no-build", "--no-install"];
-        command.split(' ').filter(move |it| !others.contains(it))
+        command
+            .split(' ')
+            .filter(move |word| !others.contains(word))
     }
     let results = Results::read(path).map_err(|why| format!("{why}; omit --resume"))?;
     let (commit, command) = (workspace.commit(), command_line());

@@ -368,7 +368,7 @@ mod tests {
         let runs = plan.runs(&[20], Scale::Full).expect("a row");
         assert!(runs.iter().all(|run| run.shared_cluster().is_none()));
         let sizes = runs.iter().filter_map(|run| run.cluster);
-        let sizes = sizes.map(|it| (it.counters, it.partitions, it.replicas));
+        let sizes = sizes.map(|size| (size.counters, size.partitions, size.replicas));
         let expected = [(3, 1, 3), (6, 2, 3), (12, 4, 3)];
         assert_eq!(sizes.collect::<BTreeSet<_>>(), expected.into());
     }

@@ -45,9 +45,9 @@ impl Stat {
 
 /// The ticks of the process `id` and its descendants.
 fn ticks_of(id: u32, all: &[Stat]) -> u64 {
-    let ticks = |it: &Stat| match it {
-        _ if it.id == id => it.ticks,
-        _ if it.parent == id => ticks_of(it.id, all),
+    let ticks = |process: &Stat| match process {
+        _ if process.id == id => process.ticks,
+        _ if process.parent == id => ticks_of(process.id, all),
         _ => 0,
     };
     all.iter().map(ticks).sum()

@@ -58,13 +58,13 @@ pub(super) struct Terms {
     pub only_probes: bool,
     /// The certificate for TLS, if the listener has one.
     pub certificate: Option<Certificate>,
-    /// Where requests of administrators and operators are noted.
+    /// The log of requests by administrators and operators.
     pub audit: AuditLog,
-    /// Knows whether the node was told to stop.
+    /// Signals that the node is shutting down.
     pub supervisor: Supervisor,
-    /// What slows down those who send rejected requests again and again.
+    /// Delays responses while rejected requests keep arriving.
     pub rejections: Rejections,
-    /// What the receive buffers of all connections have beyond [`KEPT_BYTES_MAX`], in bytes.
+    /// The total bytes by which the receive buffers exceed [`KEPT_BYTES_MAX`].
     pub buffered_bytes: AtomicUsize,
     /// Whether the listener waits for its last responses.
     pub is_draining: AtomicBool,
@@ -97,7 +97,7 @@ pub(super) struct Connection {
     pub lingers: AtomicBool,
     /// Whether a request has had a valid API key, or was signed.
     pub is_known: AtomicBool,
-    /// What its first request with a key was granted.
+    /// The grant of the connection's first request with an API key.
     pub grant: OnceLock<Grant>,
     /// Whether that key was found to be revoked or expired.
     pub is_revoked: AtomicBool,

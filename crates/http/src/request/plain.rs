@@ -84,8 +84,8 @@ impl Head {
             ("GET", 1) => Method::GET,
             _ => return None,
         };
-        let target = head.path.filter(|it| is_plain_target(it))?;
-        let is_length = |it: &&Header<'_>| it.name.eq_ignore_ascii_case("content-length");
+        let target = head.path.filter(|target| is_plain_target(target))?;
+        let is_length = |header: &&Header<'_>| header.name.eq_ignore_ascii_case("content-length");
         let mut lengths = head.headers.iter().filter(is_length);
         self.body_bytes = match (lengths.next(), lengths.next()) {
             (None, _) if self.method == Method::GET => 0,
@@ -95,12 +95,12 @@ impl Head {
         if head_bytes + self.body_bytes > REQUEST_BYTES_MAX {
             return None;
         }
-        let others = head.headers.iter().filter(|it| !is_length(it));
+        let others = head.headers.iter().filter(|header| !is_length(header));
         if !are_same(&self.headers, others.clone()) {
             self.headers = plain_headers(others)?;
         }
         target.clone_into(&mut self.target);
-        self.path_bytes = target.bytes().take_while(|it| *it != b'?').count();
+        self.path_bytes = target.bytes().take_while(|byte| *byte != b'?').count();
         self.bytes.extend_from_slice(&input[..head_bytes]);
         Some(())
     }
@@ -115,14 +115,16 @@ fn is_plain_target(target: &str) -> bool {
 
 fn length(value: &[u8]) -> Option<usize> {
     // `parse` would also take a sign.
-    let digits = str::from_utf8(value).ok().filter(|it| !it.starts_with('+'));
+    let digits = str::from_utf8(value)
+        .ok()
+        .filter(|text| !text.starts_with('+'));
     digits?.parse::<u16>().ok().map(usize::from)
 }
 
 fn are_same<'h>(known: &HeaderMap, mut given: impl Iterator<Item = &'h Header<'h>>) -> bool {
     let is_next = |(name, value): (&HeaderName, &HeaderValue)| {
-        given.next().is_some_and(|it| {
-            it.value == value.as_bytes() && it.name.eq_ignore_ascii_case(name.as_str())
+        given.next().is_some_and(|header| {
+            header.value == value.as_bytes() && header.name.eq_ignore_ascii_case(name.as_str())
         })
     };
     known.iter().all(is_next) && given.next().is_none()

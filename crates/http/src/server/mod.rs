@@ -83,10 +83,10 @@ pub struct Endpoint {
     pub only_probes: bool,
     /// The certificate for TLS; without one, connections are not encrypted.
     pub certificate: Option<Certificate>,
-    /// Where requests of administrators and operators are noted.
+    /// The log of requests by administrators and operators.
     pub audit: AuditLog,
-    /// Once it knows that the node was told to stop, connections are closed after their next
-    /// response, so that clients open the next one to another node.
+    /// Signals shutdown. From then on, each connection is closed after its next response, so that
+    /// its client reconnects to another node.
     pub supervisor: Supervisor,
 }
 
@@ -115,7 +115,7 @@ pub async fn serve(endpoint: Endpoint, routes: Routes, stop: BoxFuture<'_, ()>) 
     open.drain().await
 }
 
-/// The same, but the endpoint keeps listening. New connections wait for the next routes.
+/// Like [`serve`], but the endpoint keeps listening: new connections wait for the next routes.
 pub async fn serve_meanwhile(endpoint: &Endpoint, routes: Routes, stop: BoxFuture<'_, ()>) {
     accept_until(endpoint, routes, stop).await.drain().await;
 }
@@ -209,7 +209,7 @@ impl Open {
         }
     }
 
-    /// Serves a connection, unless its address has as many as it may have: then it is closed.
+    /// Serves a connection, or closes it if its address has reached the connection limit.
     fn add(&mut self, accepted: Accepted) {
         let Accepted {
             stream,
@@ -282,7 +282,7 @@ impl Open {
     }
 
     /// Closes the oldest connection that has not shown a key, if there is one, and exchanges its
-    /// permit for `permit`. Otherwise strangers could keep those out who have one.
+    /// permit for `permit`. Otherwise clients without a key could lock out clients with a key.
     fn evict_stranger(&mut self, permit: &mut ConnectionPermit) {
         while let Some(oldest) = self.strangers.first_entry() {
             let served = self.callers.get_mut(oldest.get());
@@ -300,8 +300,8 @@ impl Open {
         }
     }
 
-    /// Waits until the oldest connection for probes has had its time, if all of them are taken:
-    /// without a free one, no connection is accepted, and so no stranger is evicted.
+    /// If all probe connections are taken, waits until the oldest may be closed. Without a free
+    /// permit no connection is accepted, so no unauthenticated client would be evicted.
     fn overdue_probe(&self) -> impl Future<Output = u64> + use<> {
         let oldest = self
             .probes
@@ -339,7 +339,9 @@ impl Open {
         self.strangers.remove(&ended.number);
         self.probes.remove(&ended.number);
         let address = ended.caller.address().map(network);
-        if let Some(Entry::Occupied(mut count)) = address.map(|it| self.addresses.entry(it)) {
+        if let Some(Entry::Occupied(mut count)) =
+            address.map(|address| self.addresses.entry(address))
+        {
             *count.get_mut() -= 1;
             if *count.get() == 0 {
                 count.remove();

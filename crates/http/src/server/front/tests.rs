@@ -100,7 +100,7 @@ async fn exchange(
         let mut lines = Vec::from_iter(response.lines().map(|line| {
             let varying = ["date: ", "\"token\":"].iter();
             let end = varying
-                .filter_map(|it| Some(line.find(it)? + it.len()))
+                .filter_map(|prefix| Some(line.find(prefix)? + prefix.len()))
                 .min();
             line[..end.unwrap_or(line.len())].to_owned()
         }));
@@ -158,7 +158,7 @@ async fn a_response_does_not_tell_which_path_its_request_took() {
 #[tokio::test]
 async fn the_front_answers_posts_and_counts_and_leaves_the_rest_whole() {
     let fast_path = FastPath::of(&routes().await).expect("a coordinator");
-    let mut fast = Vec::from(["/items", "/events", "/readings"].map(|it| post(it, "", ITEM)));
+    let mut fast = Vec::from(["/items", "/events", "/readings"].map(|path| post(path, "", ITEM)));
     fast.push(without_body("GET", "/items/a%2Fb/count"));
     for other in [
         post("/voids", "", ITEM),
