@@ -12,7 +12,7 @@
 //! | rest | the tenant |
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::fmt;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
@@ -21,9 +21,11 @@ use std::path::Path;
 use flate2::read::GzDecoder;
 use flate2::{Compression, GzBuilder};
 use headcount_calendar::{Numbers, parse_instant_ms};
-use headcount_model::{Decimal, Version, VersionParts};
+use headcount_model::{Decimal, Version};
 use jiff::Timestamp;
-use serde::{Deserialize, Serialize, Serializer};
+use serde::de::{MapAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serializer};
+use smallvec::SmallVec;
 
 /// The size of its lines at which a block is full.
 pub(crate) const BLOCK_BYTES: usize = 1 << 20;
@@ -48,8 +50,33 @@ pub(crate) struct Line {
 }
 
 /// A string that is borrowed unless it has escapes.
-#[derive(Deserialize, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Deserialize)]
 struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
+
+/// The members of a JSON object of strings. Unlike a map, a few members need no allocation.
+#[derive(Default)]
+struct Members<'a>(SmallVec<[(Cow<'a, str>, Cow<'a, str>); 4]>);
+
+impl<'a, 'de: 'a> Deserialize<'de> for Members<'a> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        from.deserialize_map(Self::default())
+    }
+}
+
+impl<'a, 'de: 'a> Visitor<'de> for Members<'a> {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object of strings")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
+        while let Some((Text(name), Text(text))) = map.next_entry()? {
+            self.0.push((name, text));
+        }
+        Ok(self)
+    }
+}
 
 #[derive(Deserialize)]
 struct Decoded<'a> {
@@ -57,52 +84,15 @@ struct Decoded<'a> {
     time: &'a str,
     revision: u64,
     #[serde(borrow)]
-    values: BTreeMap<Text<'a>, &'a str>,
+    values: Members<'a>,
     #[serde(borrow)]
-    dimensions: BTreeMap<Text<'a>, Text<'a>>,
+    dimensions: Members<'a>,
     #[serde(default)]
     sign: i8,
     #[serde(default)]
     voided: bool,
     #[serde(default)]
     missing: bool,
-}
-
-#[derive(Serialize)]
-struct Encoded<'a> {
-    tenant: &'a str,
-    id: Option<&'a str>,
-    time: String,
-    revision: u64,
-    #[serde(serialize_with = "values")]
-    values: VersionParts<'a>,
-    #[serde(serialize_with = "dimensions")]
-    dimensions: VersionParts<'a>,
-    #[serde(skip_serializing_if = "is_zero")]
-    sign: i8,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    voided: bool,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    missing: bool,
-}
-
-fn is_zero(sign: &i8) -> bool {
-    *sign == 0
-}
-
-fn values<S: Serializer>(parts: &VersionParts<'_>, to: S) -> Result<S::Ok, S::Error> {
-    to.collect_map(parts.value_texts())
-}
-
-fn dimensions<S: Serializer>(parts: &VersionParts<'_>, to: S) -> Result<S::Ok, S::Error> {
-    to.collect_map(parts.dimensions())
-}
-
-/// Unix milliseconds as a list writes them.
-fn time_text(ms: u64) -> String {
-    let time = Timestamp::from_millisecond(ms.cast_signed()).unwrap_or_default();
-    let digits = if ms.is_multiple_of(1_000) { 0 } else { 3 };
-    format!("{time:.digits$}")
 }
 
 pub(crate) fn time_ms(text: &str) -> Result<u64, String> {
@@ -113,15 +103,14 @@ pub(crate) fn time_ms(text: &str) -> Result<u64, String> {
 impl Line {
     pub(crate) fn decode(json: &[u8]) -> Result<Self, String> {
         let json = str::from_utf8(json).map_err(|it| it.to_string())?;
-        let line: Decoded<'_> = serde_json::from_str(json).map_err(|it| it.to_string())?;
-        let values = line.values.iter().map(|(meter, text)| {
+        let mut line: Decoded<'_> = serde_json::from_str(json).map_err(|it| it.to_string())?;
+        let values = line.values.0.iter().map(|(meter, text)| {
             let value = Decimal::value(text).map_err(|it| format!("a value {it}"))?;
-            Ok((&meter.0, value))
+            Ok((meter, value))
         });
-        let mut values = values.collect::<Result<Vec<_>, String>>()?;
-        let mut dimensions = Vec::from_iter(line.dimensions.iter().map(|it| (&it.0.0, &it.1.0)));
+        let mut values = values.collect::<Result<SmallVec<[_; 4]>, String>>()?;
         let rank = (line.revision, time_ms(line.time)?);
-        let version = Version::new(rank, &mut values, &mut dimensions);
+        let version = Version::new(rank, &mut values, &mut line.dimensions.0);
         Ok(Self {
             version: version.map_err(|it| format!("a reading {it}"))?,
             id: line.id,
@@ -132,21 +121,41 @@ impl Line {
     }
 
     pub(crate) fn encode(&self, tenant: &str, lines: &mut Vec<u8>) {
-        let parts = self.version.parts();
-        let line = Encoded {
-            tenant,
-            id: self.id.as_deref(),
-            time: time_text(parts.time_ms),
-            revision: parts.revision,
-            values: parts,
-            dimensions: parts,
-            sign: self.sign,
-            voided: self.voided,
-            missing: self.missing,
-        };
         // Writing strings to memory can't fail.
-        let _ = serde_json::to_writer(&mut *lines, &line);
-        lines.push(b'\n');
+        let _ = self.write(tenant, lines);
+    }
+
+    /// Writes the fixed keys directly: a derived `Serialize` would scan each for escapes.
+    fn write(&self, tenant: &str, out: &mut Vec<u8>) -> io::Result<()> {
+        let parts = self.version.parts();
+        let time = Timestamp::from_millisecond(parts.time_ms.cast_signed()).unwrap_or_default();
+        let digits = if parts.time_ms.is_multiple_of(1_000) {
+            0
+        } else {
+            3
+        };
+        out.extend(br#"{"tenant":"#);
+        serde_json::to_writer(&mut *out, tenant)?;
+        out.extend(br#","id":"#);
+        serde_json::to_writer(&mut *out, &self.id)?;
+        write!(
+            out,
+            r#","time":"{time:.digits$}","revision":{},"values":"#,
+            parts.revision
+        )?;
+        serde_json::Serializer::new(&mut *out).collect_map(parts.value_texts())?;
+        out.extend(br#","dimensions":"#);
+        serde_json::Serializer::new(&mut *out).collect_map(parts.dimensions())?;
+        if self.sign != 0 {
+            write!(out, r#","sign":{}"#, self.sign)?;
+        }
+        if self.voided {
+            out.extend(br#","voided":true"#);
+        }
+        if self.missing {
+            out.extend(br#","missing":true"#);
+        }
+        out.write_all(b"}\n")
     }
 }
 
