@@ -27,7 +27,7 @@ from ._types import (
     Usage,
 )
 
-__version__ = "0.5.0"
+__version__ = "0.6.0"
 __all__ = [
     "AsyncClient",
     "Bucket",
