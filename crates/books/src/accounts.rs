@@ -1,4 +1,4 @@
-//! What the earlier closings have of each tenant, read from their indexes.
+//! What the earlier closings have billed each tenant, read from their indexes.
 //!
 //! Invariant: memory does not grow with the number of closings. All tenants have a [`Balance`],
 //! which sums their periods. An [`Account`] has each period, and exists only while its tenant is
@@ -20,30 +20,30 @@ use crate::index::{Digests, Record};
 use crate::manifest::Manifest;
 use crate::sort::{SORT_BYTES_MAX, Sorted, Sorter};
 
-/// The sums of a tenant's open periods.
+/// A tenant's digests, summed over its open periods.
 #[derive(Debug, Default)]
 pub(crate) struct Balance {
     /// The number of periods that are final for this tenant, because it was erased.
     pub erased_periods: usize,
-    /// The digests of those periods, and of the later ones.
+    /// The digests of the erased periods. `digests` covers the later periods.
     pub erased: Digests,
     pub digests: Digests,
-    /// Whether any period after the erased ones has billed it, even a final one.
+    /// Whether the tenant was billed in any period, open or final, after the erased periods.
     pub is_billed: bool,
 }
 
 pub(crate) type Balances = BTreeMap<String, Balance>;
 
-/// What the books have of one period of a tenant.
+/// What has been billed for one period of a tenant.
 #[derive(Debug, Default)]
 pub(crate) struct Booked {
     pub digests: Digests,
     pub measures: BTreeMap<String, Decimal>,
-    /// The closing and the bytes of each block of entries, the oldest first.
+    /// The closing number and byte range of each block of entries, oldest first.
     pub blocks: Vec<(usize, Range<u64>)>,
 }
 
-/// What the books have of a tenant's open periods.
+/// What has been billed for each of a tenant's open periods.
 #[derive(Debug, Default)]
 pub(crate) struct Account {
     pub periods: BTreeMap<usize, Booked>,
@@ -95,7 +95,7 @@ fn each_line(
     Ok(())
 }
 
-/// Reads the balances from indexes that are verified.
+/// Reads all tenants' balances. The indexes must have been verified.
 pub(crate) fn balances(
     closed: &[&Manifest],
     indexes: &[PathBuf],
@@ -131,8 +131,8 @@ pub(crate) fn balances(
     Ok(balances)
 }
 
-/// The records of some tenants, sorted by tenant: its name, a zero byte, a sequence number and the
-/// line.
+/// Index records, sorted by tenant. Each sort record consists of the tenant's name, a zero byte, a
+/// sequence number and the index line.
 pub(crate) struct Accounts(Peekable<Sorted>);
 
 impl Accounts {
@@ -164,7 +164,7 @@ impl Accounts {
         Ok(Self(sorter.finish().at(scratch)?.peekable()))
     }
 
-    /// The lines of a tenant. Each wanted tenant must be taken, in the order of the names.
+    /// Returns a tenant's index lines. Must be called for every wanted tenant, in name order.
     pub(crate) fn take(&mut self, tenant: &str) -> io::Result<Vec<u8>> {
         let (mut lines, prefix) = (Vec::new(), [tenant.as_bytes(), &[0]].concat());
         let is_later =

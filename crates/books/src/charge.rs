@@ -17,7 +17,7 @@ pub(crate) enum Measure<'a> {
 /// A meter with a measure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Charge<'a> {
-    /// The whole text, which totals have as their `meter`.
+    /// The unparsed text, which appears in the `meter` field of totals.
     pub(crate) text: &'a str,
     pub(crate) meter: &'a str,
     pub(crate) measure: Measure<'a>,
@@ -27,7 +27,7 @@ impl<'a> Charge<'a> {
     /// Parses the value of `--meter`.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// A message that explains why the text is invalid.
     pub fn parse(text: &'a str) -> Result<Self, String> {
         let (meter, measure) = match Vec::from_iter(text.split(':'))[..] {
             [meter] => (meter, Measure::Sum),

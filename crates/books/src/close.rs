@@ -31,39 +31,39 @@ use crate::survey::{Survey, Task};
 use crate::tenant::{Outcome, Run, Tenant};
 use crate::{meter_checks, neighbours};
 
-/// The tenants that may be finished while a large one before them is not.
+/// How many tenants may be buffered while an earlier, large tenant is still being closed.
 const AHEAD_MAX: usize = 64;
 
-/// How to close.
+/// The options of [`close`].
 #[derive(Debug, Clone, Default)]
 pub struct Options {
     /// The folder of the books.
     pub folder: PathBuf,
-    /// The coordinator.
+    /// The coordinator's URL.
     pub url: String,
-    /// The API key, or nothing.
+    /// The API key, or an empty string.
     pub key: String,
     /// How long a request is retried.
     pub retry_for: Duration,
     /// What to close.
     pub request: Request,
-    /// Whether to list all open periods, also those whose digests are as billed.
+    /// Whether to list all open periods, even if their digests match the books.
     pub recheck: bool,
-    /// Whether to go on if the service has lost data.
+    /// Whether to continue if the service has lost data.
     pub refund_missing: bool,
     /// Whether the closing is made in a temporary folder, and deleted when it is dropped.
     pub dry_run: bool,
 }
 
-/// What a run tells while it works.
+/// A progress report or warning from a run.
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub enum Event<'a> {
-    /// What it does now.
+    /// Describes the current stage.
     Stage(&'a str),
-    /// So many more entries are read.
+    /// This many more entries have been read.
     Listed(usize),
-    /// Something is probably not as it was meant.
+    /// A likely mistake that does not stop the run.
     Warning(&'a str),
 }
 
@@ -81,7 +81,7 @@ fn plan(options: &Options) -> Result<(Vec<Closing>, Plan), Error> {
     Ok((closings, plan.map_err(Error::Flags)?))
 }
 
-/// Closes a period, or returns the closing that has its end already.
+/// Closes a period. If a closing with the same end already exists, returns that closing.
 ///
 /// # Errors
 /// [`Error`]. Nothing is closed then.
@@ -94,7 +94,7 @@ pub async fn close(
     let mut _lock = None;
     if matches!(planned, Plan::New(_)) && !options.dry_run {
         _lock = Some(folder::lock(&options.folder)?);
-        // Another run may have ended since.
+        // Another run may have finished before the lock was taken.
         (closings, planned) = plan(options)?;
     }
     tell(Event::Stage("checking the books"));
@@ -121,7 +121,7 @@ pub async fn close(
     }
 }
 
-/// Reads what the service has, and warns of what the new closing would miss or bill twice.
+/// Reads the service's digests, and warns of usage that the closing would miss or bill twice.
 async fn survey(
     service: &Service,
     (new, previous): (&Manifest, Option<&Manifest>),
@@ -247,7 +247,8 @@ async fn close_new(
     collector.unfinished.finish(collector.manifest)
 }
 
-/// Gives each outcome to the collector, in the order of the tenants, until either fails.
+/// Closes the tenants and passes their outcomes to the collector in name order. Stops at the first
+/// error.
 async fn close_tenants(
     run: Arc<Run>,
     mut accounts: Accounts,

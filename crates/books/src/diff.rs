@@ -1,8 +1,8 @@
 //! The difference between a tenant's list and what the books have billed.
 //!
-//! Invariant: the books and the changes add up to the list, with each id once in a meter. Memory
-//! does not grow with the entries: they are sorted by id to match those with ids, and the rest by
-//! content to match those without.
+//! Invariant: the books and the changes add up to the list, with each id once per meter. Memory
+//! does not grow with the number of entries: one external sort matches them by id, and a second
+//! matches entries without ids by content.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -16,7 +16,7 @@ use headcount_model::{Version, VersionParts};
 use crate::entries::Line;
 use crate::sort::Sorter;
 
-/// Where an entry was met.
+/// Where an entry comes from: the service's list, or a line of the books.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Origin {
     Listed,
@@ -42,11 +42,11 @@ impl Origin {
 /// Why a change may show that the service has lost data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Doubt {
-    /// It was billed, and the list has neither it nor a successor.
+    /// The entry was billed, but neither the entry nor a successor is listed.
     Gone,
-    /// It was refunded as corrected, and is listed again.
+    /// The entry was refunded as corrected, but is listed again.
     Uncorrected,
-    /// Its id was refunded as voided, and is listed again.
+    /// The entry's id was refunded as voided, but is listed again.
     Unvoided,
 }
 
@@ -57,9 +57,9 @@ impl Doubt {
 /// What an entry does to the books.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Effect {
-    /// 1 to bill it, -1 to refund it, 0 if it needs no line.
+    /// 1 to bill the entry, -1 to refund it, 0 to write no line.
     pub sign: i8,
-    /// Whether it is one of the entries that the period has after this closing.
+    /// Whether the entry counts in its period after this closing.
     pub is_kept: bool,
     pub doubt: Option<Doubt>,
 }
@@ -146,7 +146,7 @@ impl<'a> Met<'a> {
     }
 }
 
-/// A version's revision and time. The least wins.
+/// A version's precedence by revision and time. The lowest rank wins.
 pub(crate) fn rank(version: &Version) -> (Reverse<u64>, u64) {
     let parts = version.parts();
     (Reverse(parts.revision), parts.time_ms)
@@ -156,8 +156,8 @@ fn in_meter(version: &Version, meter: &str) -> Option<Version> {
     version.only_in(|other| other == meter)
 }
 
-/// Whether the books last refunded a listed version as corrected. Versions of equal rank may take
-/// turns, because a meter that is not billed can decide between them.
+/// Whether the books last refunded a listed version as corrected. Versions of equal rank may
+/// legitimately alternate, because an unbilled meter can break the tie.
 fn was_corrected(met: &[(Origin, Version)], listed: &Version, meter: &str) -> bool {
     let booked = met
         .iter()
@@ -170,9 +170,10 @@ fn was_corrected(met: &[(Origin, Version)], listed: &Version, meter: &str) -> bo
         && matches!(booked.next_back(), Some((Origin::Corrected, _)))
 }
 
-/// The effects of one id. `met` is in the order of meeting: the books first, the oldest first.
+/// Computes the effects of one id's entries, which must be in the order in which they were added:
+/// the books (oldest first), then the list.
 fn effects_of(met: &[(Origin, Version)]) -> Vec<(Version, Effect)> {
-    // A version only ever gives way to one that wins, so the later page has the winner.
+    // A version is only ever replaced by a better one, so the last listed version is the winner.
     let mut winners = BTreeMap::new();
     let mut surplus = HashMap::<_, i64>::new();
     for (origin, version) in met {
@@ -225,7 +226,7 @@ fn effects_of(met: &[(Origin, Version)]) -> Vec<(Version, Effect)> {
     effects
 }
 
-/// Takes the lines of the books, then the entries of the list.
+/// Computes the difference. Add the lines of the books first, then the entries of the list.
 pub(crate) struct Diff<'a> {
     by_id: Sorter<'a>,
     by_content: Sorter<'a>,
@@ -234,7 +235,7 @@ pub(crate) struct Diff<'a> {
 }
 
 impl<'a> Diff<'a> {
-    /// Each of its two sorts keeps `bytes_max` in memory, and the rest in the folder `scratch`.
+    /// Each of the two sorts keeps up to `bytes_max` in memory, and spills into `scratch`.
     pub(crate) fn new(scratch: &'a Path, bytes_max: usize) -> Self {
         Self {
             by_id: Sorter::new(scratch, bytes_max),
@@ -266,7 +267,7 @@ impl<'a> Diff<'a> {
         ])
     }
 
-    /// The changes and the kept entries, by time. [`matched_by_content`] makes lines of them.
+    /// Returns the changes and the kept entries in time order, for [`matched_by_content`].
     pub(crate) fn finish(mut self) -> io::Result<impl Iterator<Item = io::Result<Change>> + use<>> {
         let mut all = self.by_id.finish()?.peekable();
         while let Some(first) = all.next().transpose()? {
@@ -320,7 +321,7 @@ pub(crate) fn matched_by_content(
 
 struct MatchedByContent<I: Iterator> {
     changes: Peekable<I>,
-    /// A change without an id, and the sum of the signs of all that are like it.
+    /// A change without an id, and the net sign of the changes with the same content.
     unnamed: Option<(Change, i64)>,
 }
 
@@ -365,8 +366,8 @@ mod tests {
     use super::Origin::*;
     use super::*;
 
-    /// Entries are like `id revision time a=1 b=2`, and `-` is no id. So are the changes, after
-    /// their signs and before their doubts.
+    /// Entries are written as `id revision time a=1 b=2`, with `-` for a missing id. The returned
+    /// changes also have a leading sign, and a trailing doubt if any.
     fn diff(met: &[(Origin, &str)]) -> Vec<String> {
         let run = |bytes_max| {
             let scratch = std::env::temp_dir();

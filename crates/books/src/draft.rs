@@ -1,4 +1,4 @@
-//! One tenant's part of a closing, until it is known to be kept.
+//! Buffers one tenant's part of a closing, which a retry may still discard.
 //!
 //! Invariant: each block of entries has a record for the index, and no block spans two periods.
 
@@ -14,14 +14,14 @@ use crate::entries::{BLOCK_BYTES, Header, Line};
 use crate::index::Record;
 use crate::tally::Tally;
 
-/// Larger drafts wait on disk.
+/// Larger drafts spill to disk.
 const MEMORY_BYTES_MAX: usize = 256 << 10;
 
 pub(crate) struct Draft {
     pub blocks: SpooledTempFile,
-    /// As NDJSON.
+    /// The totals as NDJSON.
     pub totals: SpooledTempFile,
-    /// Their blocks are ranges of `blocks`.
+    /// The index records. Their byte ranges are relative to `blocks`.
     pub records: Vec<Record>,
 }
 
@@ -56,7 +56,7 @@ impl Draft {
     }
 }
 
-/// Takes the lines of one period.
+/// Writes the lines of one period into a draft.
 pub(crate) struct PeriodDraft<'a> {
     draft: &'a mut Draft,
     blank: Record,
@@ -66,7 +66,7 @@ pub(crate) struct PeriodDraft<'a> {
 }
 
 impl PeriodDraft<'_> {
-    /// Adds a line, with the loss that it accepts.
+    /// Adds a line. `loss` is the data loss, if any, that the line accepts.
     pub(crate) fn add(&mut self, line: &Line, loss: Option<Doubt>) -> io::Result<()> {
         if self.lines.len() >= BLOCK_BYTES {
             self.end_block()?;

@@ -1,8 +1,8 @@
 //! `entries.ndjson.gz`: the signed entries of a closing.
 //!
-//! Invariant: the file is plain gzip to every reader, and yet one tenant's entries are found
-//! without inflating the others'. It is a series of gzip members (RFC 1952), here called blocks.
-//! Each has lines of one tenant and period, and says so in the subfield `HC` of its header:
+//! Invariant: any gzip reader can read the file, yet one tenant's entries can be found without
+//! decompressing the rest. The file is a series of gzip members (RFC 1952), here called blocks.
+//! Each block holds lines of one tenant and period, named in the subfield `HC` of its header:
 //!
 //! | bytes | content, little-endian |
 //! |---|---|
@@ -27,14 +27,14 @@ use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serializer};
 use smallvec::SmallVec;
 
-/// The size of its lines at which a block is full.
+/// The uncompressed size at which a block is full.
 pub(crate) const BLOCK_BYTES: usize = 1 << 20;
-/// The bytes of a block before the data of its subfield.
+/// The offset of the subfield's data in a block.
 const HEAD_BYTES: usize = 16;
 const SUBFIELD: &[u8; 2] = b"HC";
-/// The bytes of that data before the tenant.
+/// The offset of the tenant in the subfield's data.
 const NUMBERS_BYTES: usize = 9;
-/// Level 1 has no Huffman codes of its own, which ids in hex need; later levels gain little.
+/// Level 1 lacks the dynamic Huffman codes that hex ids need; higher levels gain little.
 const LEVEL: u32 = 2;
 
 /// An entry of a list, or a line of the books.
@@ -42,10 +42,10 @@ const LEVEL: u32 = 2;
 pub(crate) struct Line {
     pub id: Option<String>,
     pub version: Version,
-    /// 1 if it is billed, -1 if it is refunded, 0 in a list.
+    /// 1 if billed, -1 if refunded, 0 for a list entry.
     pub sign: i8,
     pub voided: bool,
-    /// Whether it is refunded by `--refund-missing`, and so may be billed again.
+    /// Whether `--refund-missing` refunded the entry, so that it may be billed again.
     pub missing: bool,
 }
 
@@ -159,7 +159,7 @@ impl Line {
     }
 }
 
-/// What the header of a block says.
+/// The fields of a block's header.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Header<'a> {
     pub tenant: &'a str,
@@ -168,7 +168,7 @@ pub(crate) struct Header<'a> {
 }
 
 impl Header<'_> {
-    /// The block with these lines.
+    /// Compresses `lines` into a block with this header.
     pub(crate) fn block(self, lines: &[u8]) -> io::Result<Vec<u8>> {
         let mut extra = SUBFIELD.to_vec();
         extra.extend(((NUMBERS_BYTES + self.tenant.len()) as u16).to_le_bytes());
@@ -185,7 +185,7 @@ impl Header<'_> {
     }
 }
 
-/// A block, and where it is in its file.
+/// A block's header and its byte range in the file.
 pub(crate) struct Indexed<'a> {
     pub header: Header<'a>,
     pub range: Range<u64>,
@@ -223,7 +223,7 @@ pub(crate) fn index(
     Ok(())
 }
 
-/// The lines of the block at a place in a file.
+/// Reads the lines of the block at `range`.
 pub(crate) fn read_block(
     path: &Path,
     range: &Range<u64>,

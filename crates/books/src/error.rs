@@ -1,6 +1,6 @@
 //! Why a period was not closed.
 //!
-//! Invariant: after each of these errors the folder has the closings that it had before.
+//! Invariant: none of these errors changes the folder's closings.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use headcount_client::{ClientError, ReadError};
 use thiserror::Error;
 
-/// The most losses that an error names. The search ends there: a wrong URL loses everything.
+/// The maximum number of losses in an error. The run stops there, because with a wrong URL every
+/// reading looks lost.
 pub(crate) const LOSSES_MAX: usize = 100;
 
 /// Why a period was not closed.
@@ -18,12 +19,12 @@ pub enum Error {
     /// The flags contradict each other or the folder.
     #[error("{0}")]
     Flags(String),
-    /// A file is not what its closing wrote.
+    /// A file differs from what its closing wrote.
     #[error("{}: {why}; restore the folder from a copy", .path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// What is wrong with the file.
         why: String,
     },
     /// A file can't be read or written.
@@ -34,7 +35,7 @@ pub enum Error {
         /// The cause.
         error: io::Error,
     },
-    /// Another run has the folder.
+    /// Another run holds the folder's lock.
     #[error("{}: another run is closing this folder; run the command again after it", .0.display())]
     Locked(PathBuf),
     /// A request failed.
@@ -43,7 +44,7 @@ pub enum Error {
     /// A request about this tenant failed.
     #[error("the tenant {0:?} can't be read, so nothing was closed: {1}")]
     Tenant(String, ClientError),
-    /// This tenant kept changing, while periods were to become final.
+    /// This tenant kept changing during a closing that would make periods final.
     #[error(
         "the tenant {0:?} keeps changing, so no period can become final, and nothing was closed; \
          run the command again later, or without --final-before"
@@ -52,7 +53,7 @@ pub enum Error {
     /// An answer was not exact.
     #[error("an answer is not exact; see `headcount status`, then run the command again")]
     NotExact,
-    /// The service lacks what the books have. Each text says what to do about one reading.
+    /// The service lacks data that is in the books. Each string is the remedy for one reading.
     #[error(
         "the service lacks what these books have, so nothing was closed. Check --url. After a \
          restore, repeat the posts and voids since its backup. If the service is right, as after \
@@ -79,7 +80,7 @@ impl<T> From<ReadError<T>> for Error {
     }
 }
 
-/// Names the file of an I/O error.
+/// Attaches a path to an I/O error.
 pub(crate) trait At<T> {
     fn at(self, path: &Path) -> Result<T, Error>;
 }

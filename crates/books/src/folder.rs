@@ -23,9 +23,9 @@ const TOTALS: &str = "totals.ndjson";
 const TOTALS_CSV: &str = "totals.csv";
 pub(crate) const INDEX: &str = "index.ndjson";
 const MANIFEST: &str = "closing.json";
-/// The files that the manifest has hashes of.
+/// The files whose hashes are in the manifest.
 const HASHED: [&str; 4] = [ENTRIES, TOTALS, TOTALS_CSV, INDEX];
-/// How the name of an unfinished closing begins.
+/// The prefix of an unfinished closing's directory name.
 const UNFINISHED: &str = ".unfinished-";
 /// Keeps git from converting the line ends in closings, which would change their hashes.
 const GIT_ATTRIBUTES: (&str, &str) = (".gitattributes", "*Z/* -text");
@@ -34,11 +34,11 @@ const BUFFER_BYTES: usize = 256 << 10;
 /// A closing on disk.
 #[derive(Debug)]
 pub struct Closing {
-    /// Its folder.
+    /// The closing's directory.
     pub dir: PathBuf,
-    /// Its `closing.json`.
+    /// The content of `closing.json`.
     pub manifest: Manifest,
-    /// The SHA-256 of that file.
+    /// The SHA-256 of `closing.json`.
     pub(crate) hash: String,
     /// Removes a dry run's directory on drop.
     _temporary: Option<TempDir>,
@@ -65,16 +65,16 @@ fn hash_file(path: &Path) -> io::Result<String> {
 }
 
 impl Closing {
-    /// Its totals, by tenant, period, meter and group.
+    /// Reads the totals, ordered by tenant, period, meter and group.
     ///
     /// # Errors
-    /// If they can't be read.
+    /// If the file can't be read.
     pub fn totals(&self) -> Result<impl Iterator<Item = Result<Total, Error>> + use<>, Error> {
         let path = self.dir.join(TOTALS);
         Ok(totals::read(&path).at(&path)?.map(move |it| it.at(&path)))
     }
 
-    /// Compares its files with their hashes. If its period is final, the entries may be missing.
+    /// Checks the files against their hashes. A final period's entries file may be missing.
     pub(crate) fn verify(&self, is_final: bool) -> Result<(), Error> {
         let is_needed = |name: &&str| match *name {
             INDEX => self.manifest.has_index(),
@@ -111,7 +111,7 @@ impl Closing {
     }
 }
 
-/// The closings of a folder, in order, if their manifests form a chain. It may have other files.
+/// Reads a folder's closings in order, and checks their hash chain. Ignores unrelated files.
 pub(crate) fn read(folder: &Path) -> Result<Vec<Closing>, Error> {
     if folder.join(MANIFEST).exists() {
         let why = format!(
@@ -149,7 +149,7 @@ fn sync(path: &Path) -> Result<(), Error> {
     File::open(path).and_then(|it| it.sync_all()).at(path)
 }
 
-/// Makes the folder if it is missing, locks it, and deletes what killed runs have left.
+/// Creates the folder if needed, locks it, and deletes the unfinished closings of killed runs.
 pub(crate) fn lock(folder: &Path) -> Result<File, Error> {
     fs::create_dir_all(folder).at(folder)?;
     let lock = File::open(folder).at(folder)?;
@@ -166,10 +166,10 @@ pub(crate) fn lock(folder: &Path) -> Result<File, Error> {
     Ok(lock)
 }
 
-/// A closing that is being written. It is deleted unless it is finished.
+/// A closing that is being written. Its directory is removed on drop unless it was finished.
 pub(crate) struct Unfinished {
     dir: TempDir,
-    /// Where it belongs; `None` in a dry run.
+    /// The destination folder; `None` in a dry run.
     folder: Option<PathBuf>,
     entries: BufWriter<File>,
     entries_bytes: u64,
@@ -201,12 +201,13 @@ impl Unfinished {
         })
     }
 
-    /// Its folder, which also takes temporary files.
+    /// The working directory, which is also used for temporary files.
     pub(crate) fn dir(&self) -> &Path {
         self.dir.path()
     }
 
-    /// The indexes of the earlier closings. If these have none, it begins its own with theirs.
+    /// Returns the paths of the indexes that cover the earlier closings. If none has an index
+    /// (version 1), their records are first written to this closing's index.
     pub(crate) fn earlier_indexes(&mut self, closings: &[Closing]) -> Result<Vec<PathBuf>, Error> {
         if let Some(first) = closings
             .iter()
@@ -228,7 +229,7 @@ impl Unfinished {
         Ok(vec![own])
     }
 
-    /// Adds the part of a tenant.
+    /// Appends a tenant's draft.
     pub(crate) fn add(&mut self, mut draft: Draft) -> Result<(), Error> {
         let dir = self.dir.path();
         draft
@@ -241,7 +242,7 @@ impl Unfinished {
                 record.block.start + self.entries_bytes..record.block.end + self.entries_bytes;
             record.write(&mut self.index).at(&dir.join(INDEX))?;
         }
-        // Nobody reads the entries of a dry run, and one that is killed would leave them behind.
+        // A dry run skips the entries: nothing reads them, and a kill would leave them on disk.
         if self.folder.is_some() {
             self.entries_bytes +=
                 io::copy(&mut draft.blocks, &mut self.entries).at(&dir.join(ENTRIES))?;
@@ -252,7 +253,7 @@ impl Unfinished {
 
     pub(crate) fn finish(mut self, mut manifest: Manifest) -> Result<Closing, Error> {
         let dir = &self.dir.path().to_owned();
-        // An empty file is no gzip file.
+        // End with an empty block, because an empty file is not valid gzip.
         let last = Header::default().block(&[]).at(dir)?;
         let ended = self.entries.write_all(&last);
         (ended.and_then(|()| self.entries.flush())).at(&dir.join(ENTRIES))?;
@@ -297,7 +298,8 @@ fn keep_line_ends(folder: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// A spreadsheet that saved `totals.csv` would block all later closings.
+/// Prevents accidental edits: saving `totals.csv` from a spreadsheet would change its hash and
+/// block all later closings.
 fn make_read_only(path: &Path) -> io::Result<()> {
     let mut permissions = path.metadata()?.permissions();
     permissions.set_readonly(true);

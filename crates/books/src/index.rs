@@ -1,4 +1,4 @@
-//! `index.ndjson`: what later closings need to know of a closing's entries without reading them.
+//! `index.ndjson`: summarizes a closing's entries, so that later closings need not read them.
 //!
 //! Invariant: over all closings, the digests of a tenant's period add up to the digests of the
 //! entries that its last listing kept. They are computed here, never copied from the service.
@@ -57,7 +57,7 @@ pub(crate) struct Record {
     /// The numbers of the closing and of the period, from 0.
     pub closing: usize,
     pub period: usize,
-    /// The bytes of the block in that closing's entries. Empty if only a digest has changed, as
+    /// The block's byte range in the closing's entries file. Empty if only a digest has changed, as
     /// when an entry has gained its id.
     pub block: Range<u64>,
     pub digests: Digests,
@@ -79,8 +79,8 @@ impl Record {
     }
 }
 
-/// Computes the records of a closing of version 1 from its entries. `missing` are the tenants whose
-/// losses it has accepted.
+/// Computes the records of a version 1 closing from its entries. `missing` lists the tenants whose
+/// losses that closing accepted.
 pub(crate) fn of_version_1(
     closing: usize,
     path: &Path,

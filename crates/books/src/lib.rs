@@ -1,12 +1,12 @@
 //! Closes billing periods into a folder: the books (docs/closing.md).
 //!
-//! Invariant: a closing is the difference between what counts in the folder's open periods, and
-//! what the earlier closings have. So all closings add up to the service's answers, and none is
+//! Invariant: a closing is the difference between what counts in the folder's open periods and what
+//! the earlier closings have billed. So all closings add up to the service's answers, and none is
 //! ever rewritten.
 //!
 //! A `survey` compares the service's digests with the `accounts`, which come from each closing's
 //! `index`. For each `tenant` that differs, a `search` finds the periods to list. `diff` matches
-//! the list with what is billed, a `tally` computes the totals, and a `draft` takes the rest.
+//! the list with what is billed, a `tally` computes the totals, and a `draft` buffers the output.
 
 mod accounts;
 mod charge;

@@ -12,7 +12,8 @@ use headcount_model::{ItemHash, Version};
 use crate::diff::{Change, Doubt, rank};
 use crate::entries::{Line, time_ms};
 
-/// The id to look up. A reading that has gone may be voided, or in a period that is not listed.
+/// The id to look up if a billed reading is no longer listed. The reading may have been voided, or
+/// moved to a period that was not listed.
 pub(crate) fn sought(change: &Change) -> Option<&str> {
     change
         .id
@@ -20,7 +21,7 @@ pub(crate) fn sought(change: &Change) -> Option<&str> {
         .filter(|_| change.effect.doubt == Some(Doubt::Gone))
 }
 
-/// Whether each meter of a billed version counts with one that may displace now.
+/// Whether each meter of a billed version now has a version of equal or better rank.
 fn has_successor(billed: &Version, found: &ReadingLookup) -> bool {
     billed.meters().all(|meter| {
         let now = found.meters.get(meter);
@@ -29,7 +30,8 @@ fn has_successor(billed: &Version, found: &ReadingLookup) -> bool {
     })
 }
 
-/// The line of a change, and the loss that it shows. `found` is the lookup of its [`sought`] id.
+/// Converts a change to a line, and returns the loss that it reveals, if any. `found` is the result
+/// of looking up [`sought`].
 pub(crate) fn judge(
     change: Change,
     found: Option<&ReadingLookup>,
@@ -57,8 +59,8 @@ pub(crate) fn judge(
     (line, loss)
 }
 
-/// What to do about a loss. The text has the whole reading, because one that is posted again
-/// without its dimensions would win for ever.
+/// Describes how to repair a loss. The message includes the whole reading, because a reading that
+/// is reposted without its dimensions would win permanently.
 pub(crate) fn remedy(tenant: &str, line: &Line, loss: Doubt) -> String {
     let what = match loss {
         Doubt::Unvoided => "void again",

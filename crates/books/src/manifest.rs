@@ -1,7 +1,7 @@
 //! `closing.json`: the parameters of a closing, and the hashes that chain it to the one before.
 //!
-//! Invariant: a changed byte is noticed. `checksum` is the SHA-256 of the file with that field's
-//! text left out, so that the last closing, which no other one hashes, is covered too.
+//! Invariant: any changed byte is detected. `checksum` is the SHA-256 of the file with that field
+//! empty. It protects the last closing, whose hash no later closing records yet.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -21,9 +21,9 @@ pub(crate) const VERSION: u32 = 2;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Tenants {
-    /// This one.
+    /// A single tenant.
     Tenant(String),
-    /// Those whose names begin so; all if it is empty.
+    /// The tenants whose names have this prefix; all tenants if the prefix is empty.
     Prefix(String),
 }
 
@@ -50,13 +50,13 @@ impl fmt::Display for Tenants {
     }
 }
 
-/// What one closing adds to the books. Its adjustments keep these meters and dimensions for ever.
+/// The period that a closing bills. Later adjustments use the same meters and dimensions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Period {
-    /// Its beginning in RFC 3339, with the offset of the folder's zone.
+    /// The start in RFC 3339, with the offset of the folder's zone.
     pub from: String,
-    /// Its end, which is excluded.
+    /// The exclusive end.
     pub to: String,
     /// What is billed: the texts of [charges](Charge).
     pub meters: Vec<String>,
@@ -64,23 +64,23 @@ pub struct Period {
     pub by: Vec<String>,
 }
 
-/// A boundary of a period that was checked.
+/// Parses a period boundary that has already been validated.
 pub(crate) fn instant(boundary: &str) -> Timestamp {
     boundary.parse().unwrap_or_default()
 }
 
 impl Period {
     pub(crate) fn charges(&self) -> impl Iterator<Item = Charge<'_>> {
-        // They were checked with the flags or with the manifest.
+        // The charges were validated when the flags or the manifest were read.
         self.meters.iter().flat_map(|text| Charge::parse(text))
     }
 
-    /// The meters that it bills in any measure.
+    /// The meters that the period bills, with any measure.
     pub(crate) fn meter_names(&self) -> BTreeSet<&str> {
         self.charges().map(|charge| charge.meter).collect()
     }
 
-    /// The name of its closing's folder, which sorts by time and is valid on Windows.
+    /// The name of the closing's directory, which sorts by time and is valid on Windows.
     pub(crate) fn name(&self) -> String {
         format!("{:.3}", instant(&self.to)).replace(':', "")
     }
@@ -92,7 +92,7 @@ impl Period {
 pub struct Manifest {
     /// The version of the format.
     pub version: u32,
-    /// What it closes.
+    /// The period that is closed.
     #[serde(flatten)]
     pub period: Period,
     /// The folder's time zone.
@@ -106,7 +106,7 @@ pub struct Manifest {
     /// The periods that end by this time are final after this closing.
     #[serde(default)]
     pub final_before: Option<String>,
-    /// When it began, in RFC 3339.
+    /// When the run started, in RFC 3339.
     pub closed_at: String,
     /// Tenants that were found erased. Their periods up to this one are final.
     pub erased: Vec<String>,
@@ -116,7 +116,7 @@ pub struct Manifest {
     pub missing: Vec<String>,
     /// The SHA-256 of each other file, in hex.
     pub files: BTreeMap<String, String>,
-    /// That of the previous `closing.json`.
+    /// The SHA-256 of the previous `closing.json`.
     pub previous: Option<String>,
 }
 
@@ -127,7 +127,7 @@ struct Sealed<'a> {
     checksum: &'a str,
 }
 
-/// What every version has.
+/// The fields that all format versions share.
 #[derive(Deserialize)]
 struct Head {
     version: u32,

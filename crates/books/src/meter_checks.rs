@@ -13,7 +13,7 @@ use crate::error::Error;
 use crate::manifest::{Manifest, Tenants};
 use crate::service::{Names, PARALLEL_MAX, Question, Service};
 
-/// The most unbilled meters whose usage is read. Each takes an invoice run.
+/// The maximum number of unbilled meters to check. Each costs a read of all tenants' totals.
 const UNBILLED_MAX: usize = 1_000;
 
 fn nearest<'n>(name: &str, known: impl Iterator<Item = &'n String>) -> String {
@@ -25,7 +25,7 @@ fn nearest<'n>(name: &str, known: impl Iterator<Item = &'n String>) -> String {
         .unwrap_or_default()
 }
 
-/// The meter or the dimension that no tenant has, in words.
+/// Describes the meter or dimension if no tenant has it, and suggests the nearest name.
 fn unknown(names: &Names, meter: &str, dimension: Option<&str>) -> Option<String> {
     let Some(dimensions) = names.meters.get(meter) else {
         return Some(format!(
@@ -40,7 +40,7 @@ fn unknown(names: &Names, meter: &str, dimension: Option<&str>) -> Option<String
     ))
 }
 
-/// Checks the names that are new in this closing, and those of `--by`. Returns the warnings.
+/// Checks the newly added charges and the `--by` dimensions. Returns the warnings.
 pub(crate) fn check_names(
     new: &Manifest,
     previous: Option<&Manifest>,
@@ -56,7 +56,7 @@ pub(crate) fn check_names(
         };
         let name = unknown(names, charge.meter, dimension).filter(|_| !names.is_truncated);
         match (name, &new.tenants) {
-            // A customer may begin without usage.
+            // Only a warning, because a new customer may have no usage yet.
             (Some(name), Tenants::Tenant(_)) => {
                 warnings.push(format!("the tenant has no {name}; check --meter"));
             }

@@ -1,4 +1,4 @@
-//! Looks for books directly inside or around a folder that bill the same usage.
+//! Looks in a folder's parent and direct subfolders for books that bill the same usage.
 //!
 //! Invariant: two folders conflict only if they share a tenant, a charge and some time. A neighbour
 //! that cannot be read is skipped, since its own closings report that.
@@ -25,7 +25,7 @@ fn neighbours(folder: &Path) -> impl Iterator<Item = PathBuf> {
     )
 }
 
-/// The time for which some consecutive periods bill a charge.
+/// The time span in which consecutive periods bill a charge.
 fn billed<'p>(periods: &'p [Period], charge: &String) -> Option<[&'p str; 2]> {
     let first = periods
         .iter()
@@ -33,7 +33,7 @@ fn billed<'p>(periods: &'p [Period], charge: &String) -> Option<[&'p str; 2]> {
     Some([&first.from, &periods.last()?.to])
 }
 
-/// The first charge that both bill, with the time for which they do.
+/// The first charge that both folders bill for the same time, and the span of the overlap.
 fn conflict<'p>(own: &'p [Period], other: &'p [Period]) -> Option<(&'p str, [&'p str; 2])> {
     own.last()?.meters.iter().find_map(|charge| {
         let ([own_from, own_to], [other_from, other_to]) =

@@ -10,7 +10,7 @@ use crate::manifest::{Manifest, Period, instant};
 
 pub(crate) struct Periods {
     all: Vec<Period>,
-    /// By meter, the first period that bills it in any measure.
+    /// For each meter, the first period that bills it with any measure.
     starts: BTreeMap<String, usize>,
     /// The periods that were not final before this closing.
     pub open: Range<usize>,
@@ -59,7 +59,7 @@ impl Periods {
         &self.all[self.open.clone()]
     }
 
-    /// Each meter that any of these periods bills, with the periods that do.
+    /// Each meter that is billed within `periods`, with the subrange in which it is billed.
     pub(crate) fn meters_in(
         &self,
         periods: Range<usize>,
@@ -69,7 +69,7 @@ impl Periods {
             .filter(|(_, billed)| !billed.is_empty())
     }
 
-    /// The beginning and the end of some periods.
+    /// The start and end of a range of periods.
     pub(crate) fn span(&self, periods: &Range<usize>) -> [&str; 2] {
         [&self.all[periods.start].from, &self.all[periods.end - 1].to]
     }

@@ -11,23 +11,23 @@ use jiff::tz::TimeZone;
 use crate::charge::Charge;
 use crate::manifest::{Manifest, Period, Tenants, VERSION, instant};
 
-/// The most meters of a folder: the limit of a list.
+/// The maximum number of meters in a folder, which is the limit of a list request.
 const METERS_MAX: usize = 256;
 /// Before and after every boundary, in every zone.
 const ALL_TIME: [&str; 2] = ["1969-01-01", "9999-01-01"];
 
-/// The flags of a run. What is absent is as in the previous closing.
+/// The flags of a run. Omitted flags default to the previous closing's values.
 #[derive(Debug, Clone, Default)]
 pub struct Request {
     /// The beginning: a date in the zone, or an instant.
     pub from: Option<String>,
-    /// The end, which is excluded.
+    /// The exclusive end.
     pub to: String,
-    /// The zone; UTC in a new folder.
+    /// The time zone. A new folder defaults to UTC.
     pub tz: Option<TimeZone>,
-    /// The tenants; all in a new folder.
+    /// The tenants. A new folder defaults to all tenants.
     pub tenants: Option<Tenants>,
-    /// Further [charges](Charge).
+    /// [Charges](Charge) to bill in addition to the previous closing's.
     pub meters: Vec<String>,
     /// The dimensions to group by.
     pub by: Option<Vec<String>>,
@@ -39,13 +39,13 @@ pub struct Request {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Plan {
-    /// The closing with this index has that end already.
+    /// The closing at this index already has the requested end.
     Repeat(usize),
     /// A new closing, without its results and hashes.
     New(Box<Manifest>),
 }
 
-/// Writes a flag's boundary as the service would. The omitted one defaults to [`ALL_TIME`].
+/// Formats `from` or `to` as the service would. The omitted bound defaults to [`ALL_TIME`].
 fn boundary(from: Option<&str>, to: Option<&str>, zone: &TimeZone) -> Result<String, String> {
     let asked = Asked {
         from: from.unwrap_or(ALL_TIME[0]),
@@ -67,7 +67,7 @@ fn each_once(names: impl IntoIterator<Item = String>) -> Vec<String> {
 }
 
 impl Request {
-    /// The folder's zone and tenants, which flags may only repeat.
+    /// Returns the folder's zone and tenants. Flags cannot change them after the first closing.
     fn fixed(&self, first: Option<&Manifest>) -> Result<(TimeZone, Tenants), String> {
         let Some(first) = first else {
             let all = Tenants::Prefix(String::new());
@@ -86,7 +86,7 @@ impl Request {
         Ok((zone, first.tenants.clone()))
     }
 
-    /// What to do after these closings, when the clock shows `now`.
+    /// Plans the run, given the existing closings and the current time.
     pub(crate) fn plan(&self, closings: &[&Manifest], now: Timestamp) -> Result<Plan, String> {
         let (zone, tenants) = self.fixed(closings.first().copied())?;
         let to = boundary(None, Some(&self.to), &zone)?;

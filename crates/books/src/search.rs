@@ -8,7 +8,8 @@ use std::ops::Range;
 
 use headcount_model::Digest;
 
-/// `found` is the service's digest of all `periods`, and `read` asks it for a part of them.
+/// Returns the periods that differ from `booked`. `found` is the service's digest of all `periods`,
+/// and `read` fetches the digest of a subrange.
 pub(crate) fn changed_periods<E>(
     periods: Range<usize>,
     found: Digest,
@@ -42,7 +43,7 @@ mod tests {
 
     use super::*;
 
-    /// The periods that are found among 365, and the number of reads.
+    /// Searches 365 periods. Returns the periods found and the number of reads.
     fn search(changed: &[usize]) -> (Vec<usize>, usize) {
         let digest = |number: usize| Digest::from(Decimal::from(number as i64));
         let now = |periods: Range<usize>| {

@@ -1,6 +1,6 @@
 //! The reads that a closing makes.
 //!
-//! Invariant: each is strong, and fails unless it is exact.
+//! Invariant: every read is strong, and fails unless its answer is exact.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,16 +15,16 @@ use headcount_model::{Aggregate, Decimal};
 use crate::error::Error;
 use crate::manifest::Tenants;
 
-/// The tenants or totals that are read at once.
+/// How many tenants or totals are read concurrently.
 pub(crate) const PARALLEL_MAX: usize = 4;
 const STRONG: &str = "strong";
-/// The most ids of one lookup, and their bytes in its URL. Proxies often refuse more than 8 KiB.
+/// Limits on a lookup's ids and their size in the URL. Proxies often refuse more than 8 KiB.
 const LOOKUP_IDS_MAX: usize = 256;
 const LOOKUP_BYTES_MAX: usize = 4 << 10;
 
 pub(crate) struct Service {
     client: Client,
-    /// For what comes in pages: the other client would collect them.
+    /// For reading page by page; `client` would collect all pages in memory.
     pages: PublicClient,
     retry_for: Duration,
 }
@@ -59,7 +59,7 @@ impl Question<'_> {
 pub(crate) struct Names {
     pub meters: BTreeMap<String, BTreeSet<String>>,
     pub is_truncated: bool,
-    /// Whether only the tenants that have a billed meter were asked.
+    /// Whether only the tenants that have a billed meter were queried.
     pub lacks_unbilled_tenants: bool,
 }
 
@@ -83,7 +83,7 @@ impl Names {
     }
 }
 
-/// Whether the error is how release 0.5, or a proxy in front of the service, refuses a newer read.
+/// Whether the error means that release 0.5, or a proxy, does not support the request.
 pub(crate) fn is_unsupported(error: &ClientError) -> bool {
     error.is_older_counter()
         || matches!(
@@ -95,7 +95,7 @@ pub(crate) fn is_unsupported(error: &ClientError) -> bool {
         )
 }
 
-/// Splits ids into the batches of lookups.
+/// Splits ids into batches that each fit in one lookup.
 fn batches<'a>(mut ids: &'a [&'a str]) -> impl Iterator<Item = &'a [&'a str]> {
     let encoded = |byte: u8| {
         if byte.is_ascii_alphanumeric() {
@@ -129,7 +129,7 @@ impl Service {
         })
     }
 
-    /// Passes the total of one tenant, or of each that has the meter, to `each`.
+    /// Calls `each` with the total of a single tenant, or of every selected tenant with the meter.
     pub(crate) async fn totals(
         &self,
         tenants: &Tenants,
@@ -177,7 +177,8 @@ impl Service {
         }
     }
 
-    /// The names that the tenants have. Release 0.5 is asked for each of the `known` tenants.
+    /// Reads the tenants' meters and dimensions. On release 0.5, falls back to one request for each
+    /// `known` tenant.
     pub(crate) async fn names(
         &self,
         tenants: &Tenants,

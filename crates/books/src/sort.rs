@@ -1,7 +1,7 @@
 //! An external merge sort of byte strings.
 //!
-//! Invariant: its memory is its limit, and a read buffer for each run. All runs share one temporary
-//! file, which has no name and so does not outlive the process.
+//! Invariant: memory is bounded by the limit plus a read buffer for each run. All runs share one
+//! unnamed temporary file, which cannot outlive the process.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -13,9 +13,9 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::rc::Rc;
 
-/// The memory of a sort.
+/// The memory limit of a sort.
 pub(crate) const SORT_BYTES_MAX: usize = 8 << 20;
-/// The read buffer of a run. A terabyte of records has 500 MiB of them.
+/// The size of a run's read buffer. Sorting a terabyte takes 500 MiB of these buffers.
 const READ_BYTES: usize = 4 << 10;
 const WRITE_BYTES: usize = 128 << 10;
 
@@ -29,7 +29,7 @@ pub(crate) struct Sorter<'a> {
     bytes_max: usize,
     arena: Vec<u8>,
     slots: Vec<Slot>,
-    /// Each record in it follows its length.
+    /// The spilled runs, as length-prefixed records.
     file: Option<File>,
     runs: Vec<Range<u64>>,
 }
@@ -47,7 +47,7 @@ impl<'a> Sorter<'a> {
         }
     }
 
-    /// Adds the record that consists of these fields.
+    /// Adds the concatenation of `fields` as one record.
     pub(crate) fn push(&mut self, fields: &[&[u8]]) -> io::Result<()> {
         let start = self.arena.len();
         fields

@@ -1,6 +1,7 @@
 //! Compares the service's digests with the books, to find the tenants that have changed.
 //!
-//! Invariant: a meter takes at most two invoice runs, however many periods are open.
+//! Invariant: each meter costs at most two reads of all tenants' totals, however many periods are
+//! open.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,27 +17,27 @@ use crate::manifest::Tenants;
 use crate::periods::Periods;
 use crate::service::{PARALLEL_MAX, Question, Service, is_unsupported};
 
-/// What the service has of one tenant.
+/// The service's digests for one tenant.
 #[derive(Default)]
 pub(crate) struct Found {
-    /// The digests of all open periods. Each is of one moment, so books that equal them have no
-    /// reading twice, even if it has moved between periods meanwhile.
+    /// The digests of all open periods. Each is read at a single point in time, so matching books
+    /// contain no reading twice, even if the reading has moved between periods meanwhile.
     pub open: Digests,
-    /// The digests of the new period, at another moment. They only guide what is listed.
+    /// The digests of the new period, read separately. Only used to choose the periods to list.
     pub newest: Digests,
 }
 
 /// A tenant that must be closed.
 pub(crate) struct Task {
     pub balance: Balance,
-    /// `None` if the service has not named it: it is erased, hidden from the key, or empty.
+    /// `None` if the service omitted the tenant, which is erased, hidden from the key, or empty.
     pub found: Option<Found>,
-    /// The periods that are open for it.
+    /// The periods that are open for this tenant.
     pub open: Range<usize>,
 }
 
 pub(crate) struct Survey {
-    /// Without digests in the service, the tenants are found by their counts.
+    /// The digest, or the count if the service has no digests.
     pub measure: Aggregate,
     pub tenants: BTreeMap<String, Found>,
 }
@@ -110,7 +111,7 @@ impl Survey {
         }
         let tasks = balances.into_iter().filter_map(|(name, balance)| {
             let found = self.tenants.remove(&name);
-            // Only a read by its name tells why a billed tenant is missing.
+            // Only a read of the tenant itself reveals why a billed tenant is missing.
             let is_due = found.as_ref().map_or(balance.is_billed, |found| {
                 recheck || found.open != balance.digests || !found.newest.is_empty()
             });

@@ -27,7 +27,7 @@ struct Amounts {
 
 /// The state of one charge.
 enum State<'a> {
-    /// By group.
+    /// The amounts of each group.
     Sum(BTreeMap<String, Amounts>),
     Max(Option<Decimal>),
     Latest(Option<(u64, Decimal)>),
@@ -128,7 +128,7 @@ impl<'a> Tally<'a> {
         }
     }
 
-    /// Returns the period's rows, and adds the changes of digests and measures to its last record.
+    /// Returns the period's rows, and adds the changes in digests and measures to `record`.
     pub(crate) fn finish(
         self,
         booked: &Booked,

@@ -1,8 +1,8 @@
 //! Closes one tenant: lists the periods that differ, and drafts what has changed.
 //!
-//! Invariant: unless the tenant is reported as busy, the books with its draft have the digests that
-//! the service had at some moment of this run. It runs on a thread of its own, since it mostly
-//! computes.
+//! Invariant: unless the tenant is reported as busy, the books plus the draft have the digests that
+//! the service had at some moment of this run. The work is mostly CPU-bound, so each tenant is
+//! closed on a blocking thread.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -30,9 +30,9 @@ use crate::sort::SORT_BYTES_MAX;
 use crate::survey::Task;
 use crate::tally::Tally;
 
-/// How often a tenant that keeps changing is read.
+/// The maximum number of attempts to read a tenant that keeps changing.
 const ATTEMPTS_MAX: usize = 3;
-/// The changes whose ids are looked up together.
+/// The maximum number of changes whose ids are looked up together.
 const BATCH_CHANGES_MAX: usize = 1 << 10;
 
 /// What all tenants of a run share.
@@ -46,7 +46,7 @@ pub(crate) struct Run {
     pub scratch: PathBuf,
     pub recheck: bool,
     pub refund_missing: bool,
-    /// Gets the number of entries of each page.
+    /// Called with the number of entries of each page.
     pub on_page: Box<dyn Fn(usize) + Send + Sync>,
     pub is_stopped: AtomicBool,
 }
@@ -54,17 +54,17 @@ pub(crate) struct Run {
 pub(crate) enum Outcome {
     Drafted {
         draft: Box<Draft>,
-        /// Whether it differed from the service also after the last attempt.
+        /// Whether the draft still differed from the service after the last attempt.
         is_busy: bool,
-        /// Whether it accepts what the service has lost.
+        /// Whether the draft accepts that the service has lost data.
         has_losses: bool,
-        /// Whether it was reopened, and has usage in periods that its erasure made final.
+        /// Whether the tenant was reopened, and has usage in periods that its erasure made final.
         has_unbilled: bool,
     },
     Erased,
-    /// What to do about each loss.
+    /// The service has lost data. Holds the remedy for each loss.
     Lost(Vec<String>),
-    /// Another tenant has ended the run.
+    /// The run was cancelled because another tenant failed.
     Stopped,
 }
 
@@ -91,7 +91,7 @@ pub(crate) struct Tenant<'a> {
 #[derive(Default)]
 struct Losses {
     has_any: bool,
-    /// None if they are accepted.
+    /// Empty if `--refund-missing` accepts the losses.
     remedies: Vec<String>,
 }
 
@@ -133,7 +133,7 @@ impl Tenant<'_> {
                 }
                 kept != expected
             } else {
-                // One page is of one moment. Several must give the same entries twice.
+                // A single page is consistent. With several, two attempts in a row must agree.
                 pages > 1 && std::mem::replace(&mut expected, kept) != expected
             };
             if !is_busy || attempt == ATTEMPTS_MAX {
@@ -167,7 +167,7 @@ impl Tenant<'_> {
         let (open, newest) = (self.task.open.clone(), self.run.periods.newest());
         let booked = self.account.periods.keys().copied();
         let Some(found) = &self.task.found else {
-            // This ends with an erased or hidden tenant, before its books are read.
+            // Returns early for an erased or hidden tenant, before its books are read.
             self.page(&(newest..open.end), None)?;
             let billed = booked.filter(|number| !self.account.periods[number].digests.is_empty());
             return Ok((billed.collect(), Digests::default()));
@@ -190,7 +190,8 @@ impl Tenant<'_> {
         Ok((listed, expected))
     }
 
-    /// Those of `periods` that differ from `booked`. `found` has the service's digests of them all.
+    /// Returns the periods that differ from `booked`. `found` returns the service's digest of a
+    /// meter over all of `periods`.
     fn changed(
         &self,
         periods: Range<usize>,
@@ -237,7 +238,8 @@ impl Tenant<'_> {
         Ok(digests)
     }
 
-    /// Whether the periods that its erasure made final have other readings than were billed.
+    /// Whether the periods that the tenant's erasure made final now have readings that differ from
+    /// what was billed.
     fn has_unbilled(&self) -> Result<bool, Error> {
         let found = self.read_digests(self.run.periods.open.start..self.task.open.start)?;
         Ok(!found.is_empty() && found != self.task.balance.erased)
@@ -280,7 +282,7 @@ impl Tenant<'_> {
             .ok_or(Halt::Ended(Outcome::Erased))
     }
 
-    /// Returns the number of pages.
+    /// Adds the service's entries for the `listed` periods to `diff`. Returns the number of pages.
     fn read_lists(&self, listed: &BTreeSet<usize>, diff: &mut Diff<'_>) -> Result<usize, Halt> {
         let mut pages = 0;
         for periods in self.run.periods.joined(listed) {
@@ -339,7 +341,7 @@ impl Tenant<'_> {
         Ok((draft, losses.has_any))
     }
 
-    /// Adds the lines of changes, and notes the losses among them.
+    /// Writes a line for each change, and records any losses.
     fn enter(
         &self,
         mut changes: impl Iterator<Item = io::Result<Change>>,

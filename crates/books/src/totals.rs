@@ -10,7 +10,7 @@ use std::path::Path;
 use headcount_model::{Decimal, csv_field};
 use serde::{Deserialize, Serialize};
 
-/// The columns of CSV before those of the dimensions, and after them.
+/// The CSV columns before and after the dimension columns.
 const LEADING: [&str; 2] = ["tenant", "meter"];
 const TRAILING: [&str; 6] = ["from", "to", "value", "count", "adjustment", "period_total"];
 
@@ -29,13 +29,13 @@ pub struct Total {
     pub dimensions: Group,
     /// The beginning of the period.
     pub from: String,
-    /// Its end.
+    /// The end of the period.
     pub to: String,
     /// The period's measure now, minus what earlier closings have billed for it.
     pub value: Decimal,
-    /// The sum of the signs.
+    /// The number of entries billed, minus the number refunded.
     pub count: i64,
-    /// Whether it changes a period that an earlier closing has closed.
+    /// Whether the row adjusts the period of an earlier closing.
     pub adjustment: bool,
     /// The group's value for the period after this closing; `None` in closings of version 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -47,8 +47,8 @@ pub(crate) fn read(path: &Path) -> io::Result<impl Iterator<Item = io::Result<To
     Ok(lines.map(|json| Ok(serde_json::from_str(&json?)?)))
 }
 
-/// Writes the totals of an NDJSON file. It has a column for each of `by`, and for each further
-/// dimension that an adjustment has.
+/// Converts an NDJSON file of totals to CSV, with a column for each dimension in `by` and for any
+/// other dimension that an adjustment has.
 pub(crate) fn write_csv(ndjson: &Path, by: &[String], csv: &mut impl Write) -> io::Result<()> {
     let mut names = by.to_vec();
     for total in read(ndjson)? {
@@ -58,7 +58,7 @@ pub(crate) fn write_csv(ndjson: &Path, by: &[String], csv: &mut impl Write) -> i
     }
     write!(csv, "{},", LEADING.join(","))?;
     for name in &names {
-        // No dimension has a colon in its name, so no two columns have one name.
+        // Dimension names have no colon, so the prefix makes the column name unique.
         let is_taken = LEADING.contains(&&**name) || TRAILING.contains(&&**name);
         let prefix = if is_taken { "dimension:" } else { "" };
         write!(csv, "{prefix}{},", csv_field(name))?;
