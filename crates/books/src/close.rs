@@ -67,7 +67,7 @@ pub enum Event<'a> {
     Warning(&'a str),
 }
 
-type Tell = Arc<dyn Fn(Event<'_>) + Send + Sync>;
+type OnEvent = Arc<dyn Fn(Event<'_>) + Send + Sync>;
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     let ended = tokio::task::spawn_blocking(work).await;
@@ -76,7 +76,7 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) 
 
 fn plan(options: &Options) -> Result<(Vec<Closing>, Plan), Error> {
     let closings = folder::read(&options.folder)?;
-    let manifests = Vec::from_iter(closings.iter().map(|it| &it.manifest));
+    let manifests = Vec::from_iter(closings.iter().map(|closing| &closing.manifest));
     let plan = options.request.plan(&manifests, Timestamp::now());
     Ok((closings, plan.map_err(Error::Flags)?))
 }
@@ -87,9 +87,9 @@ fn plan(options: &Options) -> Result<(Vec<Closing>, Plan), Error> {
 /// [`Error`]. Nothing is closed then.
 pub async fn close(
     options: &Options,
-    tell: impl Fn(Event<'_>) + Send + Sync + 'static,
+    on_event: impl Fn(Event<'_>) + Send + Sync + 'static,
 ) -> Result<Closing, Error> {
-    let tell: Tell = Arc::new(tell);
+    let on_event: OnEvent = Arc::new(on_event);
     let (mut closings, mut planned) = plan(options)?;
     let mut _lock = None;
     if matches!(planned, Plan::New(_)) && !options.dry_run {
@@ -97,7 +97,7 @@ pub async fn close(
         // Another run may have finished before the lock was taken.
         (closings, planned) = plan(options)?;
     }
-    tell(Event::Stage("checking the books"));
+    on_event(Event::Stage("checking the books"));
     let last = closings.last().map(|closing| closing.manifest.clone());
     let verified = stream::iter(closings).map(|closing| {
         let is_final = last
@@ -107,14 +107,14 @@ pub async fn close(
     });
     let mut closings: Vec<_> = verified.buffered(PARALLEL_MAX).try_collect().await?;
     match planned {
-        Plan::New(manifest) => close_new(options, closings, *manifest, &tell).await,
+        Plan::New(manifest) => close_new(options, closings, *manifest, &on_event).await,
         Plan::Repeat(number) => {
             let closing = closings.swap_remove(number);
             let is_ignored = options.request.asks_beyond(&closing.manifest);
             if is_ignored || options.recheck || options.refund_missing {
                 let why = "this period is closed already, so --meter, --ignore-meter, --by, \
                            --recheck and --refund-missing change nothing";
-                tell(Event::Warning(why));
+                on_event(Event::Warning(why));
             }
             Ok(closing)
         }
@@ -127,9 +127,9 @@ async fn survey(
     (new, previous): (&Manifest, Option<&Manifest>),
     periods: &Periods,
     folder: &Path,
-    tell: &Tell,
+    on_event: &OnEvent,
 ) -> Result<Survey, Error> {
-    tell(Event::Stage("comparing digests"));
+    on_event(Event::Stage("comparing digests"));
     let survey = Survey::read(service, &new.tenants, periods).await?;
     let names = service.names(&new.tenants, survey.tenants.keys()).await?;
     let warnings = [
@@ -140,10 +140,10 @@ async fn survey(
     warnings
         .iter()
         .flatten()
-        .for_each(|text| tell(Event::Warning(text)));
+        .for_each(|text| on_event(Event::Warning(text)));
     if survey.measure != Aggregate::Digest {
         let why = "the service has no digests, so all open periods are listed again; upgrade it";
-        tell(Event::Warning(why));
+        on_event(Event::Warning(why));
     }
     Ok(survey)
 }
@@ -155,13 +155,13 @@ struct Collector<'a> {
     makes_final: bool,
     losses: Vec<String>,
     tenants_left: usize,
-    tell: &'a Tell,
+    on_event: &'a OnEvent,
 }
 
 impl Collector<'_> {
     fn add(&mut self, tenant: String, outcome: Outcome) -> Result<(), Error> {
         self.tenants_left -= 1;
-        (self.tell)(Event::Stage(&format!(
+        (self.on_event)(Event::Stage(&format!(
             "{} tenants to go",
             self.tenants_left
         )));
@@ -177,7 +177,7 @@ impl Collector<'_> {
             } => {
                 self.unfinished.add(*draft)?;
                 if has_unbilled {
-                    (self.tell)(Event::Warning(&format!(
+                    (self.on_event)(Event::Warning(&format!(
                         "the tenant {tenant:?} was reopened, and has usage in the periods that \
                          its erasure made final. Readings that were not billed before the erasure \
                          stay unbilled; a second folder can close a period that was missed"
@@ -203,15 +203,15 @@ async fn close_new(
     options: &Options,
     closings: Vec<Closing>,
     mut manifest: Manifest,
-    tell: &Tell,
+    on_event: &OnEvent,
 ) -> Result<Closing, Error> {
     manifest.previous = closings.last().map(|closing| closing.hash.clone());
     let service = Service::new(&options.url, &options.key, options.retry_for)?;
     let closed = Vec::from_iter(closings.iter().map(|closing| &closing.manifest));
     let periods = Periods::new(&closed, &manifest.period);
     let (previous, folder) = (closed.last().copied(), options.folder.as_path());
-    let survey = survey(&service, (&manifest, previous), &periods, folder, tell).await?;
-    tell(Event::Stage("reading the books"));
+    let survey = survey(&service, (&manifest, previous), &periods, folder, on_event).await?;
+    on_event(Event::Stage("reading the books"));
     let mut unfinished = Unfinished::begin((!options.dry_run).then_some(folder))?;
     let indexes = unfinished.earlier_indexes(&closings)?;
     let (scratch, measure) = (unfinished.dir().to_owned(), survey.measure);
@@ -225,9 +225,9 @@ async fn close_new(
         unfinished,
         losses: Vec::new(),
         tenants_left: tasks.len(),
-        tell,
+        on_event,
     };
-    let on_page = Arc::clone(tell);
+    let on_page = Arc::clone(on_event);
     let run = Run {
         service,
         measure,
@@ -255,12 +255,12 @@ async fn close_tenants(
     tasks: BTreeMap<String, Task>,
     collector: &mut Collector<'_>,
 ) -> Result<(), Error> {
-    let turns = &Semaphore::new(PARALLEL_MAX);
+    let permits = &Semaphore::new(PARALLEL_MAX);
     let tasks = stream::iter(tasks).take_while(|_| ready(!run.is_stopped.load(Ordering::Relaxed)));
     let outcomes = tasks.map(|(name, task)| {
         let (run, account) = (Arc::clone(&run), accounts.take(&name));
         async move {
-            let _turn = turns.acquire().await;
+            let _permit = permits.acquire().await;
             blocking(move || {
                 let account =
                     Account::read(account.at(&run.scratch)?, &task.open).at(&run.scratch)?;
@@ -275,10 +275,11 @@ async fn close_tenants(
             .await
         }
     });
-    let (mut outcomes, mut kept) = (outcomes.buffered(AHEAD_MAX), Ok(()));
+    let (mut outcomes, mut result) = (outcomes.buffered(AHEAD_MAX), Ok(()));
     while let Some(closed) = outcomes.next().await {
-        kept = kept.and_then(|()| closed.and_then(|(name, outcome)| collector.add(name, outcome)));
-        run.is_stopped.store(kept.is_err(), Ordering::Relaxed);
+        result =
+            result.and_then(|()| closed.and_then(|(name, outcome)| collector.add(name, outcome)));
+        run.is_stopped.store(result.is_err(), Ordering::Relaxed);
     }
-    kept
+    result
 }

@@ -120,7 +120,7 @@ impl Change {
 
 /// An entry in the sort by id: a hash of the id, which makes comparisons short; the id and a zero
 /// byte; a sequence number; the origin; and the version.
-struct Met<'a> {
+struct IdEntry<'a> {
     /// The bytes up to the zero byte, which the entries of one id share.
     key: &'a [u8],
     id: &'a str,
@@ -128,7 +128,7 @@ struct Met<'a> {
     version: &'a str,
 }
 
-impl<'a> Met<'a> {
+impl<'a> IdEntry<'a> {
     fn read(sorted: &'a [u8]) -> Option<Self> {
         const NUMBER_BYTES: usize = size_of::<u64>();
         let id = std::ffi::CStr::from_bytes_until_nul(sorted.get(NUMBER_BYTES..)?)
@@ -158,8 +158,8 @@ fn in_meter(version: &Version, meter: &str) -> Option<Version> {
 
 /// Whether the books last refunded a listed version as corrected. Versions of equal rank may
 /// legitimately alternate, because an unbilled meter can break the tie.
-fn was_corrected(met: &[(Origin, Version)], listed: &Version, meter: &str) -> bool {
-    let booked = met
+fn was_corrected(entries: &[(Origin, Version)], listed: &Version, meter: &str) -> bool {
+    let booked = entries
         .iter()
         .filter(|(origin, version)| *origin != Origin::Listed && rank(version) == rank(listed));
     let mut booked =
@@ -172,11 +172,11 @@ fn was_corrected(met: &[(Origin, Version)], listed: &Version, meter: &str) -> bo
 
 /// Computes the effects of one id's entries, which must be in the order in which they were added:
 /// the books (oldest first), then the list.
-fn effects_of(met: &[(Origin, Version)]) -> Vec<(Version, Effect)> {
+fn effects_of(entries: &[(Origin, Version)]) -> Vec<(Version, Effect)> {
     // A version is only ever replaced by a better one, so the last listed version is the winner.
     let mut winners = BTreeMap::new();
     let mut surplus = HashMap::<_, i64>::new();
-    for (origin, version) in met {
+    for (origin, version) in entries {
         for meter in version.meters() {
             if *origin == Origin::Listed
                 && let Some(loser) = winners.insert(meter, version)
@@ -190,7 +190,7 @@ fn effects_of(met: &[(Origin, Version)]) -> Vec<(Version, Effect)> {
         .iter()
         .filter_map(|(meter, version)| in_meter(version, meter));
     let mut effects = Vec::from_iter(kept.map(|version| (version, Effect::KEPT)));
-    for (origin, version) in met.iter().rev() {
+    for (origin, version) in entries.iter().rev() {
         let sign = origin.sign();
         let take = |meter: &&str| {
             let left = surplus.entry(in_meter(version, meter)).or_default();
@@ -210,7 +210,7 @@ fn effects_of(met: &[(Origin, Version)]) -> Vec<(Version, Effect)> {
         let mut taken = taken.into_iter();
         let doubt = match sign {
             1 => taken
-                .any(|meter| was_corrected(met, version, meter))
+                .any(|meter| was_corrected(entries, version, meter))
                 .then_some(Doubt::Uncorrected),
             _ => (!taken.all(has_successor)).then_some(Doubt::Gone),
         };
@@ -271,12 +271,12 @@ impl<'a> Diff<'a> {
     pub(crate) fn finish(mut self) -> io::Result<impl Iterator<Item = io::Result<Change>> + use<>> {
         let mut all = self.by_id.finish()?.peekable();
         while let Some(first) = all.next().transpose()? {
-            let first = Met::read(&first).ok_or_else(unreadable)?;
+            let first = IdEntry::read(&first).ok_or_else(unreadable)?;
             let has_same_id = |next: &io::Result<Vec<u8>>| {
                 next.as_ref().is_ok_and(|next| next.starts_with(first.key))
             };
             let later = Vec::from_iter(std::iter::from_fn(|| all.next_if(has_same_id)?.ok()));
-            let later: Option<Vec<_>> = later.iter().map(|sorted| Met::read(sorted)).collect();
+            let later: Option<Vec<_>> = later.iter().map(|sorted| IdEntry::read(sorted)).collect();
             let mut push = |version: &str, effect| {
                 Change::push(&mut self.by_content, first.id, version, effect)
             };
@@ -289,11 +289,11 @@ impl<'a> Diff<'a> {
                     push(first.version, Effect::KEPT)?;
                 }
                 (_, later) => {
-                    let met = [&first]
+                    let entries = [&first]
                         .into_iter()
                         .chain(later)
-                        .map(|met| (met.origin, Version::trusted(met.version)));
-                    for (version, effect) in effects_of(&Vec::from_iter(met)) {
+                        .map(|entry| (entry.origin, Version::trusted(entry.version)));
+                    for (version, effect) in effects_of(&Vec::from_iter(entries)) {
                         push(version.as_str(), effect)?;
                     }
                 }
@@ -368,11 +368,11 @@ mod tests {
 
     /// Entries are written as `id revision time a=1 b=2`, with `-` for a missing id. The returned
     /// changes also have a leading sign, and a trailing doubt if any.
-    fn diff(met: &[(Origin, &str)]) -> Vec<String> {
+    fn diff(entries: &[(Origin, &str)]) -> Vec<String> {
         let run = |bytes_max| {
             let scratch = std::env::temp_dir();
             let mut diff = Diff::new(&scratch, bytes_max);
-            for (origin, text) in met {
+            for (origin, text) in entries {
                 let words = Vec::from_iter(text.split([' ', '=']));
                 let number = |at: usize| words[at].parse::<u64>().unwrap();
                 let value = |at: usize| (words[at], (number(at + 1) as i64).into());
@@ -387,7 +387,9 @@ mod tests {
                 };
                 diff.add(&line, *origin).unwrap();
             }
-            Vec::from_iter(matched_by_content(diff.finish().unwrap()).map(|it| shown(&it.unwrap())))
+            Vec::from_iter(
+                matched_by_content(diff.finish().unwrap()).map(|change| shown(&change.unwrap())),
+            )
         };
         assert_eq!(run(200), run(1 << 20), "on disk and in memory");
         run(0)
@@ -396,11 +398,15 @@ mod tests {
     fn shown(change: &Change) -> String {
         let version = &change.version;
         let (parts, id) = (version.parts(), change.id.as_deref().unwrap_or("-"));
-        let values = String::from_iter(parts.values().map(|it| format!(" {}={}", it.0, it.1)));
+        let values = String::from_iter(
+            parts
+                .values()
+                .map(|(meter, value)| format!(" {meter}={value}")),
+        );
         let doubt = change
             .effect
             .doubt
-            .map(|it| format!(" {it:?}"))
+            .map(|doubt| format!(" {doubt:?}"))
             .unwrap_or_default();
         let (sign, revision, time) = (change.effect.sign, parts.revision, parts.time_ms);
         format!("{sign:+} {id} {revision} {time}{values}{doubt}")
@@ -408,27 +414,30 @@ mod tests {
 
     #[test]
     fn a_correction_refunds_only_the_meters_that_it_replaces() {
-        let met = [
+        let entries = [
             (Billed, "x 0 5 a=1 b=2"),
             (Billed, "y 0 6 a=7"),
             (Listed, "x 0 5 a=1"),
             (Listed, "y 0 6 a=7"),
             (Listed, "x 1 9 b=3"),
         ];
-        assert_eq!(diff(&met), ["-1 x 0 5 b=2", "+1 x 1 9 b=3"]);
+        assert_eq!(diff(&entries), ["-1 x 0 5 b=2", "+1 x 1 9 b=3"]);
         let later = [(Corrected, "x 0 5 b=2"), (Billed, "x 1 9 b=3")];
-        assert_eq!(diff(&[&met[..2], &later, &met[2..]].concat()), [""; 0]);
+        assert_eq!(
+            diff(&[&entries[..2], &later, &entries[2..]].concat()),
+            [""; 0]
+        );
     }
 
     #[test]
     fn of_an_id_that_is_listed_twice_the_winner_is_kept() {
-        let met = [(Listed, "x 0 5 a=1 b=2"), (Listed, "x 1 9 a=1")];
-        assert_eq!(diff(&met), ["+1 x 0 5 b=2", "+1 x 1 9 a=1"]);
+        let entries = [(Listed, "x 0 5 a=1 b=2"), (Listed, "x 1 9 a=1")];
+        assert_eq!(diff(&entries), ["+1 x 0 5 b=2", "+1 x 1 9 a=1"]);
     }
 
     #[test]
     fn what_has_no_successor_or_was_corrected_is_in_doubt() {
-        let met = [
+        let entries = [
             (Billed, "lost 1 1 a=1"),
             (Billed, "later 0 2 a=1"),
             (Billed, "earlier 0 6 a=1"),
@@ -446,7 +455,7 @@ mod tests {
             (Listed, "old 0 7 a=1"),
             (Listed, "found 0 8 a=1"),
         ];
-        let doubts = diff(&met)
+        let doubts = diff(&entries)
             .into_iter()
             .filter(|change| !change.ends_with('1'));
         let expected = [
@@ -461,7 +470,7 @@ mod tests {
     fn entries_without_ids_are_matched_by_content() {
         let billed = [(Billed, "- 0 5 a=1"); 3];
         let with = |listed: &[&str]| {
-            let listed = listed.iter().map(|it| (Listed, *it));
+            let listed = listed.iter().map(|text| (Listed, *text));
             diff(&Vec::from_iter(billed.into_iter().chain(listed)))
         };
         assert_eq!(with(&["x 0 5 a=1", "- 0 5 a=1", "y 0 5 a=1"]), [""; 0]);

@@ -96,23 +96,24 @@ struct Decoded<'a> {
 }
 
 pub(crate) fn time_ms(text: &str) -> Result<u64, String> {
-    let ms = parse_instant_ms(text, Numbers::Plain, None).map_err(|it| format!("time {it}"))?;
+    let ms = parse_instant_ms(text, Numbers::Plain, None).map_err(|why| format!("time {why}"))?;
     Ok(ms.cast_unsigned())
 }
 
 impl Line {
     pub(crate) fn decode(json: &[u8]) -> Result<Self, String> {
-        let json = str::from_utf8(json).map_err(|it| it.to_string())?;
-        let mut line: Decoded<'_> = serde_json::from_str(json).map_err(|it| it.to_string())?;
+        let json = str::from_utf8(json).map_err(|error| error.to_string())?;
+        let mut line: Decoded<'_> =
+            serde_json::from_str(json).map_err(|error| error.to_string())?;
         let values = line.values.0.iter().map(|(meter, text)| {
-            let value = Decimal::value(text).map_err(|it| format!("a value {it}"))?;
+            let value = Decimal::value(text).map_err(|why| format!("a value {why}"))?;
             Ok((meter, value))
         });
         let mut values = values.collect::<Result<SmallVec<[_; 4]>, String>>()?;
         let rank = (line.revision, time_ms(line.time)?);
         let version = Version::new(rank, &mut values, &mut line.dimensions.0);
         Ok(Self {
-            version: version.map_err(|it| format!("a reading {it}"))?,
+            version: version.map_err(|why| format!("a reading {why}"))?,
             id: line.id,
             sign: line.sign,
             voided: line.voided,
@@ -271,7 +272,7 @@ mod tests {
             let (mut file, mut plain) = (tempfile::NamedTempFile::new()?, Vec::new());
             for (period, (tenant, lines)) in blocks.iter().enumerate() {
                 let (start, has_voids) = (plain.len(), period == 1);
-                lines.iter().for_each(|it| it.encode(tenant, &mut plain));
+                lines.iter().for_each(|line| line.encode(tenant, &mut plain));
                 file.write_all(&Header { tenant, period, has_voids }.block(&plain[start..])?)?;
             }
             let mut found = Vec::new();

@@ -71,7 +71,9 @@ impl Closing {
     /// If the file can't be read.
     pub fn totals(&self) -> Result<impl Iterator<Item = Result<Total, Error>> + use<>, Error> {
         let path = self.dir.join(TOTALS);
-        Ok(totals::read(&path).at(&path)?.map(move |it| it.at(&path)))
+        Ok(totals::read(&path)
+            .at(&path)?
+            .map(move |total| total.at(&path)))
     }
 
     /// Checks the files against their hashes. A final period's entries file may be missing.
@@ -96,11 +98,15 @@ impl Closing {
         let (name, from) = (manifest.period.name(), &manifest.period.from);
         if !dir.ends_with(&name) {
             return Err(Error::damaged(&dir, format!("its name must be {name}")));
-        } else if manifest.previous.as_ref() != previous.map(|it| &it.hash) {
-            return Err(match previous.filter(|it| it.manifest.period.to == *from) {
-                Some(it) => Error::damaged(&it.dir.join(MANIFEST), "it was replaced"),
-                None => Error::damaged(&dir, format!("the closing that ends at {from} is missing")),
-            });
+        } else if manifest.previous.as_ref() != previous.map(|closing| &closing.hash) {
+            return Err(
+                match previous.filter(|closing| closing.manifest.period.to == *from) {
+                    Some(closing) => Error::damaged(&closing.dir.join(MANIFEST), "it was replaced"),
+                    None => {
+                        Error::damaged(&dir, format!("the closing that ends at {from} is missing"))
+                    }
+                },
+            );
         }
         Ok(Self {
             hash: sha256(&bytes),
@@ -142,11 +148,11 @@ pub(crate) fn read(folder: &Path) -> Result<Vec<Closing>, Error> {
 }
 
 fn is_name_of_closing(name: &str) -> bool {
-    name.replace(|it: char| it.is_ascii_digit(), "0") == "0000-00-00T000000.000Z"
+    name.replace(|character: char| character.is_ascii_digit(), "0") == "0000-00-00T000000.000Z"
 }
 
 fn sync(path: &Path) -> Result<(), Error> {
-    File::open(path).and_then(|it| it.sync_all()).at(path)
+    File::open(path).and_then(|file| file.sync_all()).at(path)
 }
 
 /// Creates the folder if needed, locks it, and deletes the unfinished closings of killed runs.

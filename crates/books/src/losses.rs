@@ -14,7 +14,7 @@ use crate::entries::{Line, time_ms};
 
 /// The id to look up if a billed reading is no longer listed. The reading may have been voided, or
 /// moved to a period that was not listed.
-pub(crate) fn sought(change: &Change) -> Option<&str> {
+pub(crate) fn id_to_look_up(change: &Change) -> Option<&str> {
     change
         .id
         .as_deref()
@@ -31,7 +31,7 @@ fn has_successor(billed: &Version, found: &ReadingLookup) -> bool {
 }
 
 /// Converts a change to a line, and returns the loss that it reveals, if any. `found` is the result
-/// of looking up [`sought`].
+/// of looking up [`id_to_look_up`].
 pub(crate) fn judge(
     change: Change,
     found: Option<&ReadingLookup>,

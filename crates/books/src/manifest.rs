@@ -162,8 +162,9 @@ impl Manifest {
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, String> {
         let changed = |why: &dyn fmt::Display| format!("it was changed ({why})");
-        let text = str::from_utf8(bytes).map_err(|it| changed(&it))?;
-        let Head { version, checksum } = serde_json::from_str(text).map_err(|it| changed(&it))?;
+        let text = str::from_utf8(bytes).map_err(|error| changed(&error))?;
+        let Head { version, checksum } =
+            serde_json::from_str(text).map_err(|error| changed(&error))?;
         if text.contains('\r') {
             return Err(changed(
                 &"its line ends became CRLF, as in a checkout without .gitattributes",
@@ -175,12 +176,14 @@ impl Manifest {
                 "it has format {version}, which needs a later release"
             ));
         }
-        let manifest: Self = serde_json::from_str(text).map_err(|it| changed(&it))?;
+        let manifest: Self = serde_json::from_str(text).map_err(|error| changed(&error))?;
         for boundary in [&manifest.period.from, &manifest.period.to]
             .into_iter()
             .chain(&manifest.final_before)
         {
-            boundary.parse::<Timestamp>().map_err(|it| changed(&it))?;
+            boundary
+                .parse::<Timestamp>()
+                .map_err(|error| changed(&error))?;
         }
         for text in &manifest.period.meters {
             Charge::parse(text).map_err(|why| changed(&why))?;

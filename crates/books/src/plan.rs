@@ -58,7 +58,7 @@ fn boundary(from: Option<&str>, to: Option<&str>, zone: &TimeZone) -> Result<Str
     Ok(schedule.boundaries().swap_remove(to.is_some().into()))
 }
 
-fn each_once(names: impl IntoIterator<Item = String>) -> Vec<String> {
+fn deduplicated(names: impl IntoIterator<Item = String>) -> Vec<String> {
     let mut all = Vec::new();
     for name in names {
         all.extend((!all.contains(&name)).then_some(name));
@@ -77,9 +77,13 @@ impl Request {
         let differs = |flag: &str, fixed: &dyn std::fmt::Display| {
             format!("{flag} differs from this folder's {fixed}; omit it, or use another folder")
         };
-        if (self.tz.as_ref()).is_some_and(|it| it.iana_name() != Some(&first.tz)) {
+        if (self.tz.as_ref()).is_some_and(|tz| tz.iana_name() != Some(&first.tz)) {
             return Err(differs("--tz", &first.tz));
-        } else if let Some(given) = self.tenants.as_ref().filter(|it| **it != first.tenants) {
+        } else if let Some(given) = self
+            .tenants
+            .as_ref()
+            .filter(|given| **given != first.tenants)
+        {
             return Err(differs(&given.to_string(), &first.tenants));
         }
         let zone = zone(&first.tz).map_err(|error| error.to_string())?;
@@ -92,12 +96,13 @@ impl Request {
         let to = boundary(None, Some(&self.to), &zone)?;
         let given = self.from.as_deref();
         let given = given
-            .map(|it| boundary(Some(it), None, &zone))
+            .map(|from| boundary(Some(from), None, &zone))
             .transpose()?;
-        let repeated = (closings.iter()).position(|it| instant(&it.period.to) == instant(&to));
-        let last = closings.last().map(|it| &it.period);
+        let repeated =
+            (closings.iter()).position(|closing| instant(&closing.period.to) == instant(&to));
+        let last = closings.last().map(|closing| &closing.period);
         let due = repeated.map(|at| &closings[at].period.from);
-        let from = match (due.or(last.map(|it| &it.to)), given) {
+        let from = match (due.or(last.map(|period| &period.to)), given) {
             (Some(due), Some(given)) if instant(due) != instant(&given) => {
                 let hint = if instant(&given) > instant(due) && repeated.is_none() {
                     "if it is right, a closing is missing from the folder"
@@ -176,7 +181,7 @@ impl Request {
             previous.iter().flat_map(|last| &last.ignored_meters),
             period.meter_names(),
         );
-        each_once(
+        deduplicated(
             kept.chain(&self.ignored_meters)
                 .filter(|meter| !billed.contains(meter.as_str()))
                 .cloned(),
@@ -187,10 +192,10 @@ impl Request {
         for text in &self.meters {
             Charge::parse(text).map_err(|why| format!("--meter {text:?}: {why}"))?;
         }
-        let kept = last.iter().flat_map(|it| &it.meters);
-        let meters = each_once(kept.chain(&self.meters).cloned());
-        let by = self.by.as_ref().or(last.map(|it| &it.by));
-        let by = each_once(by.into_iter().flatten().cloned());
+        let kept = last.iter().flat_map(|period| &period.meters);
+        let meters = deduplicated(kept.chain(&self.meters).cloned());
+        let by = self.by.as_ref().or(last.map(|period| &period.by));
+        let by = deduplicated(by.into_iter().flatten().cloned());
         match (meters.len(), by.len()) {
             (0, _) => Err("the first closing of a folder needs --meter".to_owned()),
             (1..=METERS_MAX, ..=DIMENSIONS_MAX) => Ok(Period {
@@ -207,7 +212,7 @@ impl Request {
 
     /// Whether the flags ask for meters or groups that a closing does not have.
     pub(crate) fn asks_beyond(&self, closed: &Manifest) -> bool {
-        let (by, period) = (self.by.clone().map(each_once), &closed.period);
+        let (by, period) = (self.by.clone().map(deduplicated), &closed.period);
         self.meters
             .iter()
             .any(|meter| !period.meters.contains(meter))
@@ -233,10 +238,10 @@ mod tests {
 
     #[test]
     fn a_later_closing_keeps_the_zone_adds_meters_and_replaces_dimensions() {
-        let planned = plan(|it| {
-            it.from = Some("2025-05-31T22:00:00Z".to_owned());
-            it.meters = vec!["cost".to_owned(), "tokens".to_owned()];
-            it.by = Some(Vec::new());
+        let planned = plan(|flags| {
+            flags.from = Some("2025-05-31T22:00:00Z".to_owned());
+            flags.meters = vec!["cost".to_owned(), "tokens".to_owned()];
+            flags.by = Some(Vec::new());
         });
         let Ok(Plan::New(june)) = planned else {
             panic!("{planned:?}");
@@ -245,7 +250,10 @@ mod tests {
         assert_eq!(june.period.name(), "2025-06-30T220000.000Z");
         assert_eq!(june.period.meters, ["tokens", "cost"]);
         assert!(june.period.by.is_empty());
-        assert_eq!(plan(|it| it.to = "2025-06-01".into()), Ok(Plan::Repeat(0)));
+        assert_eq!(
+            plan(|flags| flags.to = "2025-06-01".into()),
+            Ok(Plan::Repeat(0))
+        );
     }
 
     #[test]
@@ -254,11 +262,11 @@ mod tests {
             let error = plan(change).expect_err(start);
             assert!(error.starts_with(start), "{error}");
         };
-        refused(|it| it.from = Some("2025-06-02".into()), "--from is");
-        refused(|it| it.from = Some("June".into()), "--from must be");
-        refused(|it| it.to = "2025-05-20".into(), "--to is 2025-05-20");
-        refused(|it| it.to = "2025-08-02".into(), "--to is 2025-08-02");
-        refused(|it| it.tz = Some(TimeZone::UTC), "--tz differs");
+        refused(|flags| flags.from = Some("2025-06-02".into()), "--from is");
+        refused(|flags| flags.from = Some("June".into()), "--from must be");
+        refused(|flags| flags.to = "2025-05-20".into(), "--to is 2025-05-20");
+        refused(|flags| flags.to = "2025-08-02".into(), "--to is 2025-08-02");
+        refused(|flags| flags.tz = Some(TimeZone::UTC), "--tz differs");
         refused(
             |flags| flags.final_before = Some("May".into()),
             "--final-before must be",
@@ -275,7 +283,7 @@ mod tests {
             |flags| flags.final_before = Some("2025-08-01".into()),
             "--final-before is",
         );
-        let one = |it: &mut Request| it.tenants = Some(Tenants::Tenant("eu-".into()));
+        let one = |flags: &mut Request| flags.tenants = Some(Tenants::Tenant("eu-".into()));
         refused(one, "--tenant \"eu-\" differs");
     }
 }

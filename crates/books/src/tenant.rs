@@ -21,7 +21,7 @@ use crate::entries::{self, Line};
 use crate::error::{At, Error, LOSSES_MAX};
 use crate::folder::{Closing, ENTRIES};
 use crate::index::Digests;
-use crate::losses::{judge, remedy, sought};
+use crate::losses::{id_to_look_up, judge, remedy};
 use crate::manifest::Tenants;
 use crate::periods::Periods;
 use crate::search::changed_periods;
@@ -324,7 +324,7 @@ impl Tenant<'_> {
                 std::iter::from_fn(|| changes.next_if(|next| !next.as_ref().is_ok_and(is_outside)));
             let tallied = within.map(|change| change.inspect(|change| tally.add(change)));
             let mut lines = draft.period(self.name, periods.newest(), number);
-            self.enter(matched_by_content(tallied), &mut lines, &mut losses)?;
+            self.write_lines(matched_by_content(tallied), &mut lines, &mut losses)?;
             lines
                 .finish(
                     tally,
@@ -342,7 +342,7 @@ impl Tenant<'_> {
     }
 
     /// Writes a line for each change, and records any losses.
-    fn enter(
+    fn write_lines(
         &self,
         mut changes: impl Iterator<Item = io::Result<Change>>,
         lines: &mut PeriodDraft<'_>,
@@ -356,14 +356,14 @@ impl Tenant<'_> {
             if batch.is_empty() {
                 return Ok(());
             }
-            let ids = Vec::from_iter(batch.iter().filter_map(sought));
+            let ids = Vec::from_iter(batch.iter().filter_map(id_to_look_up));
             let lookups = run.runtime.block_on(run.service.look_up(self.name, &ids))?;
             if lookups.iter().any(|found| found.erased) {
                 return Err(Halt::Ended(Outcome::Erased));
             }
             let mut lookups = lookups.iter();
             for change in batch {
-                let found = sought(&change).and_then(|_| lookups.next());
+                let found = id_to_look_up(&change).and_then(|_| lookups.next());
                 let (line, loss) = judge(change, found, &self.account.voided);
                 losses.has_any |= loss.is_some();
                 let refused = loss.filter(|_| !run.refund_missing);

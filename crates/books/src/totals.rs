@@ -65,18 +65,18 @@ pub(crate) fn write_csv(ndjson: &Path, by: &[String], csv: &mut impl Write) -> i
     }
     writeln!(csv, "{}", TRAILING.join(","))?;
     for total in read(ndjson)? {
-        let it = total?;
-        let text = |name| it.dimensions.get(name)?.as_deref();
+        let total = total?;
+        let text = |name| total.dimensions.get(name)?.as_deref();
         let texts = names.iter().map(|name| text(name).unwrap_or_default());
-        for text in [&*it.tenant, &it.meter].into_iter().chain(texts) {
+        for text in [&*total.tenant, &total.meter].into_iter().chain(texts) {
             write!(csv, "{},", csv_field(text))?;
         }
-        let (from, to, value) = (it.from, it.to, it.value);
-        let period_total = it.period_total.unwrap_or_default();
+        let (from, to, value) = (total.from, total.to, total.value);
+        let period_total = total.period_total.unwrap_or_default();
         writeln!(
             csv,
             "{from},{to},{value},{},{},{period_total}",
-            it.count, it.adjustment
+            total.count, total.adjustment
         )?;
     }
     Ok(())
