@@ -107,7 +107,7 @@ pub(super) struct Connection {
     pub has_begun: AtomicBool,
     /// Whether bytes of a response wait for the client to read.
     pub write_waits: AtomicBool,
-    /// What its receive buffer has had beyond [`KEPT_BYTES_MAX`], in bytes. It does not shrink.
+    /// The peak size of hyper's receive buffer beyond [`KEPT_BYTES_MAX`], until hyper frees it.
     buffer_bytes: AtomicUsize,
 }
 
@@ -123,6 +123,15 @@ impl Connection {
         }
     }
 
+    /// Records that the receive buffer was freed.
+    pub(crate) fn release_buffer(&self) {
+        let bytes = self.buffer_bytes.swap(0, Ordering::Relaxed);
+        if bytes > 0 {
+            let all = &self.terms.buffered_bytes;
+            all.fetch_sub(bytes, Ordering::Relaxed);
+        }
+    }
+
     /// Whether the connection should be closed after the next response, to release its buffer.
     pub(crate) fn holds_too_much(&self) -> bool {
         self.buffer_bytes.load(Ordering::Relaxed) > 0
@@ -132,9 +141,7 @@ impl Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        let bytes = *self.buffer_bytes.get_mut();
-        let all = &self.terms.buffered_bytes;
-        all.fetch_sub(bytes, Ordering::Relaxed);
+        self.release_buffer();
     }
 }
 

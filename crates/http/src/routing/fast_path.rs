@@ -38,14 +38,20 @@ pub(crate) struct FastPath {
     counts: Series,
 }
 
-/// What becomes of a plain request.
+/// The outcome of a plain request.
 pub(crate) enum Answer {
     /// The JSON of a response with status 200 and only the usual headers.
     Json(Bytes),
     /// Any other response.
     Response(Box<Response<ResponseBody>>),
-    /// It is for the router.
+    /// The router must answer the request.
     Declined,
+}
+
+/// Answers the plain requests that the front reads. The fuzz target has a handler of its own.
+pub(crate) trait PlainHandler {
+    /// Answers a request of `caller`, or declines it without any effect.
+    async fn answer(&self, request: &Head, body: &[u8], caller: &Caller) -> Answer;
 }
 
 impl FastPath {
@@ -62,8 +68,42 @@ impl FastPath {
         })
     }
 
-    /// Answers a request of `caller`.
-    pub(crate) async fn answer(&self, request: &Head, body: &[u8], caller: &Caller) -> Answer {
+    /// Whether a request needs nothing that only the router does.
+    fn takes(&self, heads: &Headers<'_>, body: &[u8], caller: &Caller) -> bool {
+        body.len() <= self.app.limits.bodies.body_bytes_max
+            && !caller.only_probes()
+            // The router makes the span of a request.
+            && !tracing::enabled!(Level::DEBUG)
+            && matches!(caller.check(heads, Version::HTTP_11), Ok(None))
+    }
+
+    async fn count(
+        &self,
+        caller: &Caller,
+        grant: &Grant,
+        tenant: &str,
+        query: &str,
+    ) -> Result<Bytes, Problem> {
+        // The order of the extractors, so that both paths report the same error.
+        let tenant = path_segment(tenant)?;
+        let query = QueryParams::parse(query)?;
+        counts::count(&self.app, caller, grant, &tenant, &query).await
+    }
+
+    async fn finish(
+        &self,
+        response: Response<ResponseBody>,
+        info: RequestInfo,
+        caller: &Caller,
+    ) -> Answer {
+        let mut response = Box::new(response);
+        self.routes.finish(&mut response, info, caller).await;
+        Answer::Response(response)
+    }
+}
+
+impl PlainHandler for FastPath {
+    async fn answer(&self, request: &Head, body: &[u8], caller: &Caller) -> Answer {
         let (routes, method, headers) = (&self.routes, &request.method, &request.headers);
         let (route, tenant) = routes.inner.index.find(method, request.path());
         let heads = Headers::of(headers);
@@ -111,38 +151,5 @@ impl FastPath {
         };
         series.note(response.status(), started.elapsed());
         self.finish(response, info(audited), caller).await
-    }
-
-    /// Whether a request needs nothing that only the router does.
-    fn takes(&self, heads: &Headers<'_>, body: &[u8], caller: &Caller) -> bool {
-        body.len() <= self.app.limits.bodies.body_bytes_max
-            && !caller.only_probes()
-            // The router makes the span of a request.
-            && !tracing::enabled!(Level::DEBUG)
-            && matches!(caller.check(heads, Version::HTTP_11), Ok(None))
-    }
-
-    async fn count(
-        &self,
-        caller: &Caller,
-        grant: &Grant,
-        tenant: &str,
-        query: &str,
-    ) -> Result<Bytes, Problem> {
-        // The order of the extractors, so that both paths report the same error.
-        let tenant = path_segment(tenant)?;
-        let query = QueryParams::parse(query)?;
-        counts::count(&self.app, caller, grant, &tenant, &query).await
-    }
-
-    async fn finish(
-        &self,
-        response: Response<ResponseBody>,
-        info: RequestInfo,
-        caller: &Caller,
-    ) -> Answer {
-        let mut response = Box::new(response);
-        self.routes.finish(&mut response, info, caller).await;
-        Answer::Response(response)
     }
 }

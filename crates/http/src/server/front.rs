@@ -1,8 +1,8 @@
 //! Serves the plain requests of a connection in front of hyper (docs/adr/0013-past-the-router.md).
 //!
 //! Invariant: at anything but a plain request that the fast path answers, hyper gets the connection
-//! for good, with all bytes that are not answered and what is left of its timeout. So only hyper
-//! rejects malformed requests and closes idle connections.
+//! with all unanswered bytes and the rest of the timeout. So only hyper rejects malformed requests
+//! and closes idle connections.
 
 use std::io::{self, Write};
 use std::pin::{Pin, pin};
@@ -16,42 +16,38 @@ use httpdate::HttpDate;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, sleep_until, timeout};
 
+use super::handover::Handover;
 use crate::connection::caller::Caller;
 use crate::request::plain::{Head, Input, REQUEST_BYTES_MAX};
 use crate::response::JSON;
-use crate::routing::fast_path::{Answer, FastPath};
+use crate::routing::fast_path::{Answer, PlainHandler};
 use crate::routing::routes::COMMON_HEADERS;
 
 /// Maximum wait for a body after its head. Python's `http.client` writes them separately.
 const BODY_WAIT_MAX: Duration = Duration::from_millis(100);
 
-/// What hyper continues with.
-pub(super) struct Handover {
-    /// Input that is read and not answered.
-    pub unread: Vec<u8>,
-    /// When the head of the next request must be complete.
-    pub deadline: Instant,
-}
-
 /// The front of one connection.
-pub(super) struct Front<'c, S> {
+pub(super) struct Front<'c, S, H> {
     pub stream: &'c mut S,
-    pub fast_path: &'c FastPath,
+    pub fast_path: &'c H,
     pub caller: &'c Caller,
     pub idle_timeout: Duration,
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Front<'_, S> {
-    /// Answers requests until hyper is needed, or `stop` resolves between two of them. It waits
-    /// for the first until `deadline`. Returns `None` if it has closed the connection.
+impl<S: AsyncRead + AsyncWrite + Unpin, H: PlainHandler> Front<'_, S, H> {
+    /// Answers requests until hyper is needed, or `stop` resolves between two requests.
+    /// Returns `None` if it has closed the connection.
     pub(super) async fn run(
         self,
-        mut deadline: Instant,
+        Handover {
+            unread: mut input,
+            mut deadline,
+        }: Handover,
         mut stop: Pin<&mut impl Future<Output = ()>>,
     ) -> io::Result<Option<Handover>> {
-        let mut input = Vec::with_capacity(REQUEST_BYTES_MAX);
+        input.reserve_exact(REQUEST_BYTES_MAX.saturating_sub(input.len()));
         let (mut request, mut head) = (Head::default(), ResponseHead::default());
-        // It is set again only when it fires, which spares each request the runtime's timers.
+        // Reset only when it fires, so that a request does not touch the runtime's timers.
         let mut timer = pin!(sleep_until(deadline));
         loop {
             if input.is_empty() {
@@ -73,9 +69,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Front<'_, S> {
                 Input::Head => {
                     if read_body(self.stream, &mut input, &request).await? {
                         continue;
-                    } else {
-                        break;
                     }
+                    break;
                 }
                 Input::Other => break,
             };

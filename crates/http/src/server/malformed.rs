@@ -10,7 +10,6 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use axum::http::StatusCode;
-use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::connection::caller::Caller;
@@ -31,18 +30,15 @@ const WHO: &str = "\r\nserver: ";
 /// The byte stream of a connection as the HTTP library reads and writes it.
 pub(crate) struct WithProblems<S> {
     stream: S,
-    /// Input that was read before the library got the connection.
-    unread: Bytes,
     caller: Caller,
     /// The rest of the replacement of a response that the HTTP library generated.
     instead: Option<Vec<u8>>,
 }
 
 impl<S> WithProblems<S> {
-    pub(crate) fn new(stream: S, unread: Vec<u8>, caller: Caller) -> Self {
+    pub(crate) fn new(stream: S, caller: Caller) -> Self {
         Self {
             stream,
-            unread: unread.into(),
             caller,
             instead: None,
         }
@@ -82,14 +78,6 @@ impl<S: AsyncRead + Unpin> AsyncRead for WithProblems<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.caller.note_buffer(buffer.remaining());
-        if !self.unread.is_empty() {
-            self.caller.note_input();
-            let bytes = self.unread.len().min(buffer.remaining());
-            // The last split releases the memory.
-            buffer.put_slice(&self.unread.split_to(bytes));
-            return Poll::Ready(Ok(()));
-        }
         Pin::new(&mut self.stream).poll_read(context, buffer)
     }
 }

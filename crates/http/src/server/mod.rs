@@ -6,6 +6,7 @@
 //! are cut.
 
 mod front;
+mod handover;
 pub(crate) mod malformed;
 pub(crate) mod permits;
 pub(crate) mod serve_connection;

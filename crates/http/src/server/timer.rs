@@ -1,13 +1,13 @@
-//! The timer of a connection, which stays registered from one request to the next.
+//! The timer that hyper uses on one connection.
 //!
-//! Invariant: a sleep ends no earlier than its deadline, and its waiter is woken then. The first
-//! one may end earlier: a client that connects has a request, and one that sends none keeps others
-//! out.
+//! Invariant: the first sleep ends by the deadline that hyper took over with the connection. Later
+//! sleeps end at their own deadlines.
 //!
-//! The HTTP library sets a timer for the head of each request and cancels it when the head has
-//! arrived. Each of these operations takes the lock of the runtime's timers, which all workers
-//! share. Moving a registered timer to a later time takes no lock, so the timer is kept instead of
-//! cancelled.
+//! hyper starts a sleep when it begins to wait for the head of a request, and drops the sleep when
+//! the head has arrived. So a running sleep also shows that hyper is between two requests.
+//!
+//! Starting and cancelling a Tokio timer takes a lock that all workers share, but postponing one
+//! does not. So the sleeps of a connection reuse one Tokio timer.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -17,14 +17,22 @@ use std::time::{Duration, Instant};
 use hyper::rt::{Sleep, Timer};
 use parking_lot::Mutex;
 
-/// The time for the head of a connection's first request.
+/// The timeout for the head of a connection's first request. It is short because a client that
+/// connects and sends nothing keeps other clients out.
 pub(crate) const FIRST_HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 
-type Kept = Arc<Mutex<Option<Pin<Box<tokio::time::Sleep>>>>>;
+#[derive(Default)]
+struct State {
+    /// The Tokio timer of the last sleep, once that sleep is dropped.
+    kept: Option<Pin<Box<tokio::time::Sleep>>>,
+    /// The deadline of the running sleep, unless that sleep is the first.
+    next_head_deadline: Option<tokio::time::Instant>,
+}
 
-/// The timer of one connection. Its sleeps usually follow one another and reuse one Tokio timer.
+/// The timer of one connection. Clones share their state.
+#[derive(Clone)]
 pub(crate) struct ConnectionTimer {
-    kept: Kept,
+    state: Arc<Mutex<State>>,
     /// The latest end of the first sleep.
     first_deadline: tokio::time::Instant,
 }
@@ -32,16 +40,21 @@ pub(crate) struct ConnectionTimer {
 impl ConnectionTimer {
     pub(crate) fn first_until(first_deadline: tokio::time::Instant) -> Self {
         Self {
-            kept: Kept::default(),
+            state: Arc::default(),
             first_deadline,
         }
+    }
+
+    /// If hyper has finished a request and waits for the next head, returns that head's deadline.
+    pub(crate) fn next_head_deadline(&self) -> Option<tokio::time::Instant> {
+        self.state.lock().next_head_deadline
     }
 }
 
 /// A sleep whose Tokio timer is returned to its connection on drop.
 struct Borrowed {
     sleep: Option<Pin<Box<tokio::time::Sleep>>>,
-    kept: Kept,
+    state: Arc<Mutex<State>>,
 }
 
 impl Timer for ConnectionTimer {
@@ -51,8 +64,10 @@ impl Timer for ConnectionTimer {
 
     fn sleep_until(&self, deadline: Instant) -> Pin<Box<dyn Sleep>> {
         let deadline: tokio::time::Instant = deadline.into();
-        let sleep = match self.kept.lock().take() {
+        let mut state = self.state.lock();
+        let sleep = match state.kept.take() {
             Some(mut sleep) => {
+                state.next_head_deadline = Some(deadline);
                 sleep.as_mut().reset(deadline);
                 sleep
             }
@@ -60,7 +75,7 @@ impl Timer for ConnectionTimer {
         };
         Box::pin(Borrowed {
             sleep: Some(sleep),
-            kept: Arc::clone(&self.kept),
+            state: Arc::clone(&self.state),
         })
     }
 
@@ -84,7 +99,10 @@ impl Future for Borrowed {
 
 impl Drop for Borrowed {
     fn drop(&mut self) {
-        *self.kept.lock() = self.sleep.take();
+        *self.state.lock() = State {
+            kept: self.sleep.take(),
+            next_head_deadline: None,
+        };
     }
 }
 

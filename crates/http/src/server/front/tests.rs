@@ -10,6 +10,7 @@ use tokio::sync::watch;
 
 use super::*;
 use crate::Routes;
+use crate::routing::fast_path::FastPath;
 use crate::routing::routes::tests::{BODY_BYTES_MAX, app};
 use crate::routing::table;
 use crate::server::serve_connection::Serving;
@@ -177,7 +178,10 @@ async fn the_front_answers_posts_and_counts_and_leaves_the_rest_whole() {
             caller: &Caller::default(),
             idle_timeout: IDLE,
         };
-        let handover = front.run(Instant::now() + IDLE, pin!(pending())).await;
+        let (unread, deadline) = (Vec::new(), Instant::now() + IDLE);
+        let handover = front
+            .run(Handover { unread, deadline }, pin!(pending()))
+            .await;
         let unread = handover.expect("no error").expect("open").unread;
         assert_eq!(String::from_utf8_lossy(&unread), rest);
         let responses = String::from_utf8_lossy(&output)
@@ -189,11 +193,12 @@ async fn the_front_answers_posts_and_counts_and_leaves_the_rest_whole() {
 
 #[tokio::test(start_paused = true)]
 async fn requests_may_be_cut_anywhere() {
-    let text = post("/items", "", ITEM).repeat(2);
+    let (fast, other) = (post("/items", "", ITEM), without_body("GET", "/healthz"));
+    let text = [&*fast, &fast, &other, &fast].concat();
     for pause in [BODY_WAIT_MAX / 2, BODY_WAIT_MAX * 2] {
         for at in (1..text.len()).step_by(7) {
             let parts = [(Duration::ZERO, &text[..at]), (pause, &text[at..])];
-            assert_eq!(statuses(&parts).await, [200, 200], "{at}");
+            assert_eq!(statuses(&parts).await, [200; 4], "{at}");
         }
     }
 }
@@ -213,4 +218,16 @@ async fn a_handover_does_not_prolong_a_timeout() {
         statuses(&[(9 * second, begin), (2 * second, end)]).await,
         [0; 0]
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_return_to_the_front_does_not_change_a_timeout() {
+    let (request, second) = (post("/items", "", ITEM), Duration::from_secs(1));
+    let (begin, end) = request.split_at(5);
+    let probe = without_body("GET", "/healthz");
+    for (first, rest) in [(probe.clone(), &*request), (probe + begin, end)] {
+        let after = |pause| [(Duration::ZERO, &*first), (pause, rest)];
+        assert_eq!(statuses(&after(IDLE - second)).await, [200, 200]);
+        assert_eq!(statuses(&after(IDLE + second)).await, [200]);
+    }
 }

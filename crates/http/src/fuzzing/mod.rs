@@ -1,6 +1,8 @@
-//! Entry points of the fuzz targets: compressed bodies, query strings and plain requests.
+//! Entry points of the fuzz targets: compressed bodies, query strings and requests.
 //!
-//! Invariant: this module is built only for tests and fuzzing, and needs no connection.
+//! Invariant: this module is built only for tests and fuzzing, and needs no socket.
+
+mod sequence;
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -21,6 +23,7 @@ use crate::body::memory_budget::{Client, MemoryBudget};
 use crate::request::params::{COUNTS_PARAMS, QueryParams, TENANTS_PARAMS, path_segment, tenant};
 use crate::request::plain::{Head, Input};
 use headcount_model::Partitioning;
+pub use sequence::request_sequence;
 
 /// Decompresses a body to at most `bytes_max` bytes; `None` if it is rejected.
 #[must_use]
