@@ -58,6 +58,11 @@ pub struct BenchOptions {
     /// arrive.
     #[arg(long, value_name = "N", value_parser = decimal(0.001..=10_000_000.0))]
     pub rate: Option<f64>,
+    /// Also send an unmeasured GET /readyz before every N requests of a connection, as a proxy
+    /// mixes requests.
+    #[arg(long, value_name = "N", value_parser = whole::<u64>(1..=u64::MAX))]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub probe_every: Option<u64>,
     /// Duration of the measurement.
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = time("s", MS..=DAY))]
     #[serde(skip)]
@@ -76,7 +81,7 @@ pub struct BenchOptions {
     #[arg(long, value_name = "TEXT", value_parser = prefix)]
     #[serde(skip)]
     pub prefix: Option<String>,
-    /// What reads must include; not with --work items or events.
+    /// Consistency level of reads; not with --work items or events.
     #[arg(long, value_name = "LEVEL", value_parser = ["session", "strong", "eventual"])]
     #[serde(skip)]
     pub consistency: Option<String>,

@@ -98,7 +98,15 @@ impl Worker {
         // The time of a response is also the start of the next request, which saves reading the
         // clock.
         let mut now = self.origin.elapsed();
-        while let Some(started) = self.next_start(now).await {
+        let probe_every = self.shared.recipe.options.probe_every;
+        for sent in 0_u64.. {
+            if probe_every.is_some_and(|every| sent.is_multiple_of(every)) {
+                self.probe().await;
+                now = self.origin.elapsed();
+            }
+            let Some(started) = self.next_start(now).await else {
+                break;
+            };
             self.generator.advance();
             let done = self.until_done(started).await;
             now = self.origin.elapsed();
@@ -108,6 +116,15 @@ impl Worker {
             }
         }
         self.stats.borrow_mut().reconnects += self.connection.reconnects;
+    }
+
+    async fn probe(&mut self) {
+        let Recipe {
+            base, authority, ..
+        } = &*self.shared.recipe;
+        let request = format!("GET {base}/readyz HTTP/1.1\r\nHost: {authority}\r\n\r\n");
+        // The next measured request reports a server that fails.
+        let _ = self.connection.ask(request.as_bytes()).await;
     }
 
     /// The time when the next request starts, or was due. `None` once the run is over.

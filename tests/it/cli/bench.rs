@@ -45,6 +45,24 @@ fn number(report: &Value, field: &str) -> f64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn probes_are_sent_between_posts_and_are_not_measured() {
+    let node = Node::start(&[]);
+    let probes = async || {
+        let metrics = node.get("/metrics").await.text;
+        let series = "headcount_http_requests_total{route=\"/readyz\"";
+        let lines = metrics.lines().filter(|line| line.starts_with(series));
+        let counts = lines.filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok());
+        counts.sum::<u64>()
+    };
+    let before = probes().await;
+    let flags = ["--connections=1", "--requests=40", "--probe-every=2"];
+    let report = report(&bench(node.url(), &flags));
+    assert_eq!(report["requests"], 40);
+    assert_eq!(report["checked"]["wrong"], 0);
+    assert!(probes().await - before >= 20);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn items_are_measured_and_counted() {
     let node = Node::start(&[]);
     assert_eq!(node.log().contains("unoptimized"), cfg!(debug_assertions));

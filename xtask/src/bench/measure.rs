@@ -282,6 +282,9 @@ impl Tools {
         if run.contender == "floor" {
             command.args(["--check", "false"]);
         }
+        if run.contender == "shared" {
+            command.args(["--probe-every", "100"]);
+        }
         let half = work.half.as_ref().filter(|_| run.contender != "floor");
         let Some(half) = half else {
             return self.result(command);
