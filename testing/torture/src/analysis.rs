@@ -81,6 +81,8 @@ pub(crate) struct Analysis {
     pub ended: Vec<String>,
     /// The number of items that every node had at the end.
     pub verified: Option<u64>,
+    /// The number of closings, if they added up to the sums of the meters.
+    pub closings: Option<u32>,
     /// The strong reads without an answer so far.
     pub strong_reads: BTreeSet<u64>,
     /// Those of them that began after the latest fault had ended; `None` while it lasts.
@@ -173,6 +175,7 @@ impl Analysis {
                     .push(format!("{who} at the end: {lost} lost, {doubled} doubled"));
             }
             Entry::Failure(text) => self.findings.push(text),
+            Entry::Billed { closings } => self.closings = Some(closings),
             Entry::Verified { items } => self.verified = Some(items),
         }
     }

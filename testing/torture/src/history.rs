@@ -56,6 +56,10 @@ pub(crate) enum Entry<'a> {
         lost: u64,
         doubled: u64,
     },
+    /// The closings add up to the sums of the meters.
+    Billed {
+        closings: u32,
+    },
     /// A check that failed, or a part of the run that did not reach its end.
     Failure(String),
     /// All nodes have exactly the posted items.

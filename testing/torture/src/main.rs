@@ -13,6 +13,7 @@
 )]
 
 mod analysis;
+mod books;
 mod clocks;
 mod evidence;
 mod faults;

@@ -129,6 +129,13 @@ fn end(analysis: &Analysis) -> String {
              directory.\n"
         );
     }
+    if let Some(closings) = analysis.closings {
+        let _ = write!(
+            text,
+            "\nThe sums, lists, distinct users and digests of the readings were right, and \
+             {closings} closings together billed exactly those sums.\n"
+        );
+    }
     for (heading, lines) in [
         ("Wrong", &analysis.findings),
         ("Processes that ended by themselves", &analysis.ended),

@@ -10,16 +10,18 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use headcount_checker::{Dice, Ledger};
+use headcount_checker::{Dice, LIST_TURNS, Ledger, SUM_TURNS};
 use headcount_testkit::broker::Broker;
 use headcount_testkit::cluster::invariant_checker::Load;
 use headcount_testkit::cluster::traffic::World;
 use headcount_testkit::cluster::{Cluster, Setup, ending};
-use headcount_testkit::node::run as run_headcount;
+use headcount_testkit::node::{headcount, run as run_headcount};
+use headcount_testkit::process;
 use headcount_testkit::small_disk::SmallDisk;
 use tokio::task::{JoinError, JoinHandle, JoinSet};
 
 use crate::Args;
+use crate::books::Books;
 use crate::clocks::Clocks;
 use crate::faults::{Kind, Scene};
 use crate::history::{Entry, History, Start};
@@ -30,6 +32,9 @@ const COORDINATORS: usize = 2;
 const UNANSWERED_MAX: usize = 2_000;
 /// Number of clients that post to one coordinator and then read from the other at once.
 const PROBES: usize = 2;
+
+/// How long readings are posted to an earlier release before it closes a period.
+const READINGS_BEFORE_CLOSING: Duration = Duration::from_secs(10);
 
 /// Size of the disk that is filled, in MiB.
 const DISK_MIB: u64 = 512;
@@ -187,6 +192,17 @@ where
     })
 }
 
+/// Adds as much use of readings as the earlier release supports: sums, lists and a closing.
+async fn use_earlier_release(scene: &mut Scene<'_>, program: &Path, books: &mut Books) {
+    if scene.cluster.get(0, "/items/a/readings").await.status != 404 {
+        scene.load.add_readings_with_turns(LIST_TURNS);
+        tokio::time::sleep(READINGS_BEFORE_CLOSING).await;
+        books.close(process::command(program), scene.cluster);
+    } else if scene.cluster.get(0, "/items/a/meters").await.status != 404 {
+        scene.load.add_readings_with_turns(SUM_TURNS);
+    }
+}
+
 async fn torment_and_check(mut scene: Scene<'_>, start: &Start, args: &Args, history: &History) {
     let deadline = Instant::now() + Duration::from_secs(60 * args.minutes);
     scene.load.flows().await;
@@ -198,16 +214,19 @@ async fn torment_and_check(mut scene: Scene<'_>, start: &Start, args: &Args, his
     let possible: Vec<Kind> = possible.filter(is_chosen).collect();
     let impossible = args.only.iter().find(|kind| !possible.contains(kind));
     assert_eq!(impossible, None, "this fault can't be chosen here");
-    if !is_left_out(&Kind::Upgraded) {
-        if scene.cluster.get(0, "/items/a/meters").await.status != 404 {
-            scene.load.add_readings_without_lists();
-        }
+    let mut books = Books::new(args.state.join("books"));
+    if let Some(program) = &args.upgrade_from {
+        use_earlier_release(&mut scene, program, &mut books).await;
         nemesis::upgrade(&mut scene, history).await;
     }
     // Not earlier: a node of an earlier release may have no such routes.
     scene.load.add_events();
     scene.load.add_readings();
     scene.load.flows().await;
+    // Readings of release 0.4 have no ids, so a closing would take their corrections for losses.
+    if args.upgrade_from.is_none() || !books.is_empty() {
+        books.close(headcount(), scene.cluster);
+    }
     nemesis::torment(&mut scene, &possible, deadline, history).await;
     history.note(Entry::FaultsAreOver);
     println!("all faults are over; checking every node");
@@ -220,6 +239,8 @@ async fn torment_and_check(mut scene: Scene<'_>, start: &Start, args: &Args, his
             doubled: difference.doubled,
         });
     }
+    let closings = books.verify(scene.cluster).await;
+    history.note(Entry::Billed { closings });
     let attempted = || ledger.tenants().map(|(_, attempted)| attempted);
     let items = attempted().sum();
     // One more tenant has only readings.

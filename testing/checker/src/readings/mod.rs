@@ -16,7 +16,8 @@ pub use hashed::{add_digests, entry_digest};
 /// The tenant. It has no items.
 pub const METERED: &str = "with-readings";
 
-const METERS: [&str; 2] = ["a", "b"];
+/// The meters of that tenant.
+pub const METERS: [&str; 2] = ["a", "b"];
 const MODELS: [Option<&str>; 3] = [None, Some("l"), Some("s")];
 /// The quarter-hours that have readings. Reads leave out the last.
 const QUARTERS: u32 = 3;
@@ -42,7 +43,9 @@ const READ_KINDS: [ReadKind; 4] = [
 
 /// The number of different reads: each meter's sum, then the lists, distinct users and digests.
 pub const READ_TURNS: u64 = READ_KINDS.len() as u64 * SUM_TURNS;
-/// Those of them that ask for a sum.
+/// The first turns, which ask for a sum or a list.
+pub const LIST_TURNS: u64 = 2 * SUM_TURNS;
+/// The first turns, which ask for a sum.
 pub const SUM_TURNS: u64 = METERS.len() as u64;
 
 /// Its fields are in the order of the rule.

@@ -94,15 +94,12 @@ impl Load {
 
     /// Adds a client of readings. Every node must know them, and their lists.
     pub fn add_readings(&mut self) {
-        self.add_reader(crate::checker::READ_TURNS);
+        self.add_readings_with_turns(crate::checker::READ_TURNS);
     }
 
-    /// Adds one that asks for no lists, as release 0.4 has none.
-    pub fn add_readings_without_lists(&mut self) {
-        self.add_reader(crate::checker::SUM_TURNS);
-    }
-
-    fn add_reader(&mut self, turns: u64) {
+    /// Adds a client of readings that makes only the first `turns` kinds of reads, for a release
+    /// that lacks the others.
+    pub fn add_readings_with_turns(&mut self, turns: u64) {
         self.has_readings = true;
         let client = Arc::clone(&self.world).meter_until_done(turns);
         self.tasks.push(tokio::spawn(client));
