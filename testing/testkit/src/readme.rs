@@ -25,7 +25,7 @@ pub fn assert_answers(url: &str, alone: bool) {
         let expected = if alone {
             expected.to_owned()
         } else {
-            expected.replace("\"new\":1,", "")
+            expected.replace("\"new\":1,", "").replace("\"new\":0,", "")
         };
         // Tokens differ between incarnations.
         let shape = |text: &str| match text.split_once("\"token\":\"") {

@@ -1,4 +1,4 @@
-//! The guides, and the README's example of usage.
+//! The guides.
 //!
 //! Invariant: each block of commands runs as it is written, apart from the address of the service,
 //! and prints the block of text that follows it.
@@ -60,11 +60,4 @@ fn the_guide_to_forgetting_is_true() {
 #[test]
 fn the_guide_to_undoing_is_true() {
     follow(include_str!("../../../docs/undoing.md"));
-}
-
-#[test]
-fn the_usage_of_the_readme_is_true() {
-    let mut sections = include_str!("../../../README.md").split("\n## ");
-    let section = sections.find(|it| it.starts_with("Count by time\n"));
-    follow(section.expect("the section"));
 }
