@@ -177,8 +177,8 @@ Copy all readings to another service:
     /// and no closing is ever rewritten. Repeating the --to of an earlier closing prints that
     /// closing again.
     ///
-    /// The API key needs the read scope for all tenants that the folder covers: a tenant that the
-    /// key cannot see is not billed. Do not bill the same tenant, meter and period in two folders.
+    /// The API key needs the read scope for all tenants that the folder covers: a new tenant that
+    /// the key cannot see goes unbilled. Do not bill a tenant's meter and period in two folders.
     ///
     /// The command fails if the service has lost readings that were already billed, for example
     /// after a restore. Post them again, or use --refund-missing.
@@ -278,7 +278,8 @@ Count a list of ids for one tenant:
     ///
     /// First stop the counter, and restart the coordinators without it in --counters: the command
     /// is refused while a running node lists the counter. The name can't be reused, so give a
-    /// replacement a new name.
+    /// replacement a new name. With several partitions, never delete a name from --counters: use
+    /// `headcount placement apply --remove NAME --gone` instead.
     RemoveCounter(RemoveCounterArgs),
     /// Declare missing data permanently lost, so that counts can be exact again.
     ///

@@ -114,8 +114,8 @@ pub enum ScopeArg {
     Metrics,
     /// All other scopes, for all tenants.
     Admin,
-    /// Void ids, erase and reopen tenants, and purge. Releases without this scope can't read a keys
-    /// file that uses it, so upgrade all coordinators first.
+    /// Void ids, erase and reopen tenants, and purge if the key is for all tenants. Releases before
+    /// 0.3 can't read a keys file with this scope, so upgrade all coordinators first.
     Delete,
 }
 

@@ -42,7 +42,8 @@ reasons! {
         ID "id" "The id is missing or not valid. If it has another name, add id_field= to the URL.";
         TENANT "tenant" "The tenant is missing, not valid, or not that of tenant= in the URL. If \
             it has another name, add tenant_field=.";
-        ERASED "erased" "The tenant is erased. Stop sending its items.";
+        ERASED "erased" "The tenant is erased. Stop sending its items, or see \
+            headcount erase --reopen.";
         TIME "time" "The time is missing, not readable, before 1980 or more than a day ahead. Send \
             RFC 3339 or a Unix time.";
         OFFSET "time-without-offset" "The time has no offset. Send one, or add tz= to the URL.";
