@@ -3,7 +3,7 @@
 //! Invariant: another client is still served.
 
 use std::fs::{self, Permissions};
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
@@ -111,13 +111,29 @@ async fn strangers_cannot_keep_the_connections_for_probes() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_revoked_key_keeps_no_connection() {
+#[test]
+fn a_revoked_key_keeps_no_connection() {
     let dir = tempfile::tempdir().expect("a directory");
     let key = add(dir.path(), "stolen", &["--scope=write"]);
     let node = Node::start_in(dir.path(), &[]);
-    assert_eq!(post(&node, &key, 1).await.status, 200);
-    assert_eq!(node.get("/healthz").await.header("connection"), "");
+    // One socket, because a client's pool may open a second connection that never showed the key.
+    let head = format!("POST /items HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {key}");
+    let body = r#"{"id":"5","tenant":"asd"}"#;
+    let request = format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+    let (stream, posted) = node.send_raw(request.as_bytes(), "}");
+    assert!(posted.starts_with("HTTP/1.1 200"), "{posted}");
+    let probe_closes = || {
+        let (probe, mut response) = (
+            b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n",
+            Vec::new(),
+        );
+        (&stream).write_all(probe).expect("sent");
+        BufReader::new(&stream)
+            .read_until(b'}', &mut response)
+            .expect("a response");
+        String::from_utf8_lossy(&response).contains("connection: close")
+    };
+    assert!(!probe_closes());
     run(&[
         "key",
         "revoke",
@@ -125,13 +141,9 @@ async fn a_revoked_key_keeps_no_connection() {
         "--data-dir",
         &dir.path().display().to_string(),
     ]);
-    wait::until("the end of the connection", async || {
-        let probe = node.get("/healthz").await;
-        (probe.header("connection") == "close")
-            .then_some(())
-            .ok_or(probe.text)
-    })
-    .await;
+    wait::until_blocking("the end of the connection", || {
+        probe_closes().then_some(()).ok_or("kept alive")
+    });
 }
 
 #[tokio::test(flavor = "multi_thread")]
