@@ -20,9 +20,8 @@ use std::path::Path;
 
 use flate2::read::GzDecoder;
 use flate2::{Compression, GzBuilder};
-use headcount_calendar::{Numbers, parse_instant_ms};
+use headcount_calendar::{Numbers, UtcTime, parse_instant_ms};
 use headcount_model::{Decimal, Version};
-use jiff::Timestamp;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serializer};
 use smallvec::SmallVec;
@@ -129,19 +128,14 @@ impl Line {
     /// Writes the fixed keys directly: a derived `Serialize` would scan each for escapes.
     fn write(&self, tenant: &str, out: &mut Vec<u8>) -> io::Result<()> {
         let parts = self.version.parts();
-        let time = Timestamp::from_millisecond(parts.time_ms.cast_signed()).unwrap_or_default();
-        let digits = if parts.time_ms.is_multiple_of(1_000) {
-            0
-        } else {
-            3
-        };
+        let time = UtcTime(parts.time_ms);
         out.extend(br#"{"tenant":"#);
         serde_json::to_writer(&mut *out, tenant)?;
         out.extend(br#","id":"#);
         serde_json::to_writer(&mut *out, &self.id)?;
         write!(
             out,
-            r#","time":"{time:.digits$}","revision":{},"values":"#,
+            r#","time":"{time}","revision":{},"values":"#,
             parts.revision
         )?;
         serde_json::Serializer::new(&mut *out).collect_map(parts.value_texts())?;

@@ -5,6 +5,7 @@
 
 mod event_time;
 mod schedule;
+mod utc_time;
 mod zone;
 
 pub use event_time::{
@@ -12,4 +13,5 @@ pub use event_time::{
     parse_instant_ms, parse_time, parse_time_us, parse_unix,
 };
 pub use schedule::{Asked, Resolution, Schedule, ScheduleError, Step};
+pub use utc_time::UtcTime;
 pub use zone::{ZoneError, zone};

@@ -8,7 +8,6 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use axum::extract::State;
-use jiff::Timestamp;
 use serde::{Serialize, Serializer};
 use utoipa::{IntoParams, ToSchema};
 
@@ -22,7 +21,7 @@ use crate::request::grant::Grant;
 use crate::request::meter_query::{self, NameText};
 use crate::request::params::{LIST_PARAMS, PathParams, QueryParams};
 use crate::response::Whole;
-use headcount_calendar::Resolution;
+use headcount_calendar::{Resolution, UtcTime};
 use headcount_model::{
     ENTRIES_BYTES_MAX, ENTRIES_MAX, Entry, EntryKey, ListOf, Order, Partition, Quarter, TenantName,
     VersionParts,
@@ -77,16 +76,8 @@ enum OrderParam {
     Desc,
 }
 
-/// Unix milliseconds, serialized as an RFC 3339 timestamp.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct UtcTime(pub(super) u64);
-
-impl Serialize for UtcTime {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let time = Timestamp::from_millisecond(self.0.cast_signed()).unwrap_or_default();
-        let digits = if self.0.is_multiple_of(1_000) { 0 } else { 3 };
-        to.collect_str(&format_args!("{time:.digits$}"))
-    }
+pub(super) fn rfc_3339<S: Serializer>(time: &UtcTime, to: S) -> Result<S::Ok, S::Error> {
+    to.collect_str(time)
 }
 
 fn values<S: Serializer>(parts: &VersionParts<'_>, to: S) -> Result<S::Ok, S::Error> {
@@ -119,6 +110,7 @@ pub(crate) struct ListedReading<'a> {
     id: Option<&'a str>,
     /// The reading's time, in UTC.
     #[schema(value_type = String, format = DateTime)]
+    #[serde(serialize_with = "rfc_3339")]
     time: UtcTime,
     /// The reading's revision.
     revision: u64,

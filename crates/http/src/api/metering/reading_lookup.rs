@@ -10,7 +10,7 @@ use serde::Serialize;
 use utoipa::{IntoParams, ToSchema};
 
 use super::meter_reads::MeterReads;
-use super::reading_list::UtcTime;
+use super::reading_list::rfc_3339;
 use crate::api::ids::counts::TenantText;
 use crate::api::openapi_types::{IdParam, KeyProblems, ReadParams, ReadProblems, TenantParam};
 use crate::app::App;
@@ -19,6 +19,7 @@ use crate::error::Problem;
 use crate::request::grant::Grant;
 use crate::request::params::{BY_ID_PARAMS, ITEM_PARAMS, PathParams, QueryParams, item_hash};
 use crate::response::Whole;
+use headcount_calendar::UtcTime;
 use headcount_model::{Decimal, MeterQuestion, Versions};
 
 /// Maximum number of ids in one request.
@@ -45,6 +46,7 @@ pub(crate) struct Counting<'a> {
     value: Decimal,
     /// The reading's time, in UTC.
     #[schema(value_type = String, format = DateTime)]
+    #[serde(serialize_with = "rfc_3339")]
     time: UtcTime,
     /// The reading's revision.
     revision: u64,
