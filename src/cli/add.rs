@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use thiserror::Error;
 
 use super::print::{print, print_json};
-use super::retry::{REOPEN_HINT, Retry, RetryArgs, has_erased_tenant, remedy, warn};
+use super::retry::{Retry, RetryArgs, remedy, warn};
 use super::target::Target;
 use super::{KeyArgs, UrlArgs};
 use headcount_calendar::{Numbers, TimeError, event_quarter, parse_instant};
@@ -83,7 +83,7 @@ pub enum AddError {
         "{accepted} of {ids} ids were acknowledged{}: {}{}",
         if *.in_doubt { ", and others may count (no id counts twice)" } else { "" },
         with_reason(.error),
-        advice(.error)
+        remedy(.error)
     )]
     Stopped {
         /// The number of acknowledged ids.
@@ -110,16 +110,6 @@ pub(super) fn with_reason(error: &ClientError) -> String {
         return format!("rejected with {status}: {reason}");
     }
     error.to_string()
-}
-
-/// What to do about a failed post, as the end of the error's line.
-fn advice(error: &ClientError) -> String {
-    match error {
-        ClientError::Refused { item_errors, .. } if has_erased_tenant(item_errors) => {
-            format!("; {REOPEN_HINT}")
-        }
-        _ => remedy(error).to_owned(),
-    }
 }
 
 /// What the service acknowledged.

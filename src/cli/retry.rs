@@ -73,18 +73,6 @@ pub(super) fn remedy(error: &ClientError) -> &'static str {
     }
 }
 
-/// The remedy for a post to an erased tenant.
-pub(super) const REOPEN_HINT: &str = "to use an erased tenant's name again, run \
-    `headcount erase --reopen TENANT`; in a cluster, use a new name instead";
-
-/// Whether the service rejected an item because its tenant is erased. Matches the text, because the
-/// client returns item errors without their codes.
-pub(super) fn has_erased_tenant(item_errors: &[(usize, String)]) -> bool {
-    item_errors
-        .iter()
-        .any(|(_, detail)| detail.starts_with("tenant is erased"))
-}
-
 /// Writes a warning to standard error.
 pub(super) fn warn(text: &str, json: bool) {
     if json {

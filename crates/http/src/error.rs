@@ -226,21 +226,6 @@ impl Problem {
         }
     }
 
-    /// The 422 for a post with invalid items. Names the remedy if a tenant is erased.
-    fn of_item_errors(errors: Vec<ItemError>) -> Self {
-        let mut problem = Self::invalid_items(
-            "No items were accepted. Fix the items listed in `errors` and resend the request.",
-        );
-        let is_erased = |error: &ItemError| error.code == ItemError::TENANT_ERASED;
-        if errors.iter().any(is_erased) {
-            problem = problem.with_hint(
-                "To use an erased tenant's name again, run `headcount erase --reopen TENANT`. In \
-                 a cluster, use a new name instead.",
-            );
-        }
-        Self { errors, ..problem }
-    }
-
     pub(crate) fn not_found() -> Self {
         Self::no_such_path(
             "No resource has this path. GET /docs lists the resources of the public API.",
@@ -288,7 +273,13 @@ impl From<ParseError> for Problem {
                     ..Self::malformed_body(why)
                 }
             }
-            ParseError::Invalid(errors) => Self::of_item_errors(errors),
+            ParseError::Invalid(errors) => Self {
+                errors,
+                ..Self::invalid_items(
+                    "No items were accepted. Fix the items listed in `errors` and resend the \
+                     request.",
+                )
+            },
             ParseError::NoRoom => Self::bodies_in_flight(),
             ParseError::TooMany(items_max) => Self::too_many_items(format!(
                 "A request may have at most {items_max} items. Send several requests."
@@ -445,22 +436,5 @@ mod tests {
     fn other_nodes_recognise_the_problems_that_concern_them() {
         assert_eq!(Problem::overloaded("").kind, BUSY_PROBLEM);
         assert_eq!(Problem::store_unreadable("").kind, STORE_PROBLEM);
-    }
-
-    #[test]
-    fn only_an_erased_tenant_gets_the_hint_to_reopen() {
-        for (code, has_hint) in [
-            (ItemError::TENANT_ERASED, true),
-            (ItemError::INVALID, false),
-        ] {
-            let error = ItemError {
-                index: 0,
-                pointer: "/tenant".to_owned(),
-                detail: String::new(),
-                code,
-            };
-            let detail = Problem::from(ParseError::Invalid(vec![error])).detail;
-            assert_eq!(detail.contains("headcount erase --reopen"), has_hint);
-        }
     }
 }

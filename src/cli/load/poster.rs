@@ -4,7 +4,6 @@
 //! reported with its line. An item is in doubt from the first request that may have counted it
 //! until it is acknowledged or named as invalid.
 
-use std::sync::Once;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use indicatif::HumanCount;
@@ -14,7 +13,6 @@ use super::batch::SourceBatch;
 use super::report::SHOWN_ROWS_MAX;
 use super::step::{ItemErrors, Step, TOO_LARGE, indexes, step};
 use super::{Load, LoadError};
-use crate::cli::retry::{REOPEN_HINT, has_erased_tenant};
 use headcount_client::{ClientError, PublicClient, Retries};
 
 /// Posts several batches concurrently.
@@ -25,8 +23,6 @@ pub(super) struct Poster<'a> {
     fitting: AtomicUsize,
     /// After a batch has failed, no request begins.
     has_failed: watch::Sender<bool>,
-    /// Limits the hint about erased tenants to one per load.
-    reopen_hint: Once,
 }
 
 impl<'a> Poster<'a> {
@@ -36,7 +32,6 @@ impl<'a> Poster<'a> {
             load,
             fitting: AtomicUsize::new(usize::MAX),
             has_failed: watch::Sender::new(false),
-            reopen_hint: Once::new(),
         }
     }
 
@@ -164,10 +159,6 @@ impl<'a> Poster<'a> {
             self.load
                 .report
                 .rejected(&part.file, line, "rejected by the service", detail);
-        }
-        if !part.target.is_void() && has_erased_tenant(item_errors) {
-            self.reopen_hint
-                .call_once(|| self.load.report.note(REOPEN_HINT));
         }
     }
 }

@@ -251,7 +251,7 @@ fn other_commands_tell_of_an_erased_tenant() {
     let added = user.fails("add a 1", "is erased").stderr;
     for stderr in [&added, &stopped, &skipped.stderr] {
         let hints = stderr.matches("headcount erase --reopen").count();
-        assert_eq!(hints, 1, "{stderr}");
+        assert_eq!(hints, stderr.matches("is erased").count(), "{stderr}");
     }
     assert!(user.types("usage a", "").stderr.contains("is erased"));
     assert!(user.ok("usage a --json").contains("\"erased\":true"));
