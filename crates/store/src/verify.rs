@@ -11,7 +11,7 @@ use headcount_model::{GroupKind, GroupName, Partition, Partitioning, TenantItems
 /// A tenant with a stored count that is not the number of its stored items.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Difference {
-    /// The tenant.
+    /// The name of the group. Use [`GroupName::tenant`] to get its tenant.
     pub tenant: GroupName,
     /// The stored count, over all partitions.
     pub stored: u64,

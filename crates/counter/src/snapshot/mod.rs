@@ -92,7 +92,7 @@ pub enum Part {
     },
     /// Keys of one tenant, ascending. The parts of a tenant are adjacent.
     Keys {
-        /// The tenant.
+        /// The name of the group. Use [`GroupName::tenant`] to get its tenant.
         tenant: GroupName,
         /// The hashes of its items, at least one.
         hashes: Vec<ItemHash>,
