@@ -12,7 +12,9 @@ use utoipa::{IntoParams, ToSchema};
 use super::meter_reads::MeterReads;
 use super::reading_list::rfc_3339;
 use crate::api::ids::counts::TenantText;
-use crate::api::openapi_types::{IdParam, KeyProblems, ReadParams, ReadProblems, TenantParam};
+use crate::api::openapi_types::{
+    IdParam, IdText, KeyProblems, ReadParams, ReadProblems, TenantParam,
+};
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
@@ -34,8 +36,8 @@ struct ByIdParams {
     #[param(inline, example = "asd")]
     tenant: TenantText,
     /// An id. Repeat it for up to 256 ids.
-    #[param(min_items = 1, max_items = 256)]
-    id: Vec<String>,
+    #[param(inline, min_items = 1, max_items = 256, example = json!(["5"]))]
+    id: Vec<IdText>,
 }
 
 /// The version of a reading that counts in one meter.
