@@ -18,6 +18,12 @@ const DELIVERY_LIMIT: i64 = 1_000_000_000;
 /// messages, in milliseconds. RabbitMQ 4.3 defaults to a minute, during which later messages
 /// overtake the held ones. Earlier releases ignore this argument and never wait.
 const DISCONNECTED_TIMEOUT_MS: i64 = 0;
+/// How long a delivery may stay unacknowledged: 24 days. On RabbitMQ 4.3 this overrides the
+/// broker's `consumer_timeout` and policies. That release cancels a slow consumer with
+/// `basic.cancel`, which is also the only sign that a queue was deleted and redeclared. A shorter
+/// timeout would gain nothing, because no other consumer could take the delivery.
+const CONSUMER_TIMEOUT_MS: i64 = i32::MAX as i64;
+
 /// A persistent flag on the broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Marker {
@@ -147,6 +153,17 @@ pub(crate) fn lossless_arguments(queue_type: QueueType) -> FieldTable {
     arguments
 }
 
+/// The arguments of a counter's consumer of an item queue. Since RabbitMQ 4.3.2, a classic queue
+/// refuses a consumer that has a timeout.
+pub(super) fn consumer_arguments(queue_type: QueueType) -> FieldTable {
+    let mut arguments = FieldTable::default();
+    if queue_type == QueueType::Quorum {
+        let timeout = AMQPValue::LongLongInt(CONSUMER_TIMEOUT_MS);
+        arguments.insert("x-consumer-timeout".into(), timeout);
+    }
+    arguments
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -213,5 +230,14 @@ mod tests {
             table.inner()["x-single-active-consumer"],
             AMQPValue::Boolean(true)
         );
+    }
+
+    #[test]
+    fn only_the_consumer_of_a_quorum_queue_has_a_timeout() {
+        assert_eq!(
+            consumer_arguments(QueueType::Quorum).inner()["x-consumer-timeout"],
+            AMQPValue::LongLongInt(2_147_483_647)
+        );
+        assert!(consumer_arguments(QueueType::Classic).inner().is_empty());
     }
 }

@@ -10,12 +10,12 @@ use lapin::options::{
     QueueBindOptions, QueueDeclareOptions, QueueDeleteOptions,
 };
 use lapin::protocol::AMQPSoftError;
-use lapin::types::{AMQPValue, FieldTable, ShortString};
+use lapin::types::{FieldTable, ShortString};
 use lapin::{Channel, Connection, Consumer, ExchangeKind, Queue};
 
 use super::connection::{Link, timed, timed_on};
 use super::error::BrokerError;
-use super::names::{Marker, Names, queue_arguments};
+use super::names::{Marker, Names, consumer_arguments, queue_arguments};
 use super::read_window::ReadWindow;
 use crate::options::AmqpOptions;
 use headcount_model::CounterName;
@@ -24,12 +24,6 @@ use headcount_model::CounterName;
 const LOCK_INTERVAL: Duration = Duration::from_millis(250);
 /// Timeout for acquiring a lock. Longer than the broker needs to close a hung holder's connection.
 const LOCK_MAX: Duration = Duration::from_secs(60);
-
-/// How long a delivery may stay unacknowledged: 24 days. On RabbitMQ 4.3 this overrides the
-/// broker's `consumer_timeout` and policies. That release cancels a slow consumer with
-/// `basic.cancel`, which is also the only sign that a queue was deleted and redeclared. A shorter
-/// timeout would gain nothing, because no other consumer could take the delivery.
-const CONSUMER_TIMEOUT_MS: i64 = i32::MAX as i64;
 
 /// Runs broker operations over one connection. An AMQP error closes the channel, so each operation
 /// reopens the channel if necessary.
@@ -213,13 +207,31 @@ impl Broker {
         tag: &str,
         prefetch: u16,
     ) -> Result<(Channel, Consumer), BrokerError> {
+        self.consume_with(queue, tag, prefetch, FieldTable::default())
+            .await
+    }
+
+    /// Starts a counter's own consumer of one of its item queues.
+    pub(crate) async fn consume_items(
+        &self,
+        queue: &str,
+        counter: &CounterName,
+    ) -> Result<(Channel, Consumer), BrokerError> {
+        let arguments = consumer_arguments(self.options.queue_type);
+        self.consume_with(queue, counter.as_str(), self.options.prefetch, arguments)
+            .await
+    }
+
+    async fn consume_with(
+        &self,
+        queue: &str,
+        tag: &str,
+        prefetch: u16,
+        arguments: FieldTable,
+    ) -> Result<(Channel, Consumer), BrokerError> {
         let channel = self.fresh_channel().await?;
         timed(channel.basic_qos(prefetch, BasicQosOptions::default())).await?;
-        let (options, mut arguments) = (BasicConsumeOptions::default(), FieldTable::default());
-        arguments.insert(
-            "x-consumer-timeout".into(),
-            AMQPValue::LongLongInt(CONSUMER_TIMEOUT_MS),
-        );
+        let options = BasicConsumeOptions::default();
         let consumer = channel.basic_consume(queue.into(), tag.into(), options, arguments);
         let consumer = timed_on(queue, consumer).await?;
         Ok((channel, consumer))

@@ -33,8 +33,7 @@ impl DeliveryStream {
         let mut streams = Vec::new();
         for partition in broker.options.partitioning.all() {
             let queue = broker.names.queue(partition, name);
-            let prefetch = broker.options.prefetch;
-            let (_, consumer) = broker.consume(&queue, name.as_str(), prefetch).await?;
+            let (_, consumer) = broker.consume_items(&queue, name).await?;
             let deliveries = consumer.map(move |delivery| match delivery {
                 Ok(delivery) => StreamItem::Delivery(partition, Box::new(delivery)),
                 Err(error) => StreamItem::Error(error),
