@@ -147,6 +147,16 @@ pub(crate) async fn get_reading(
     params(ByIdParams, ReadParams),
     responses(
         (status = 200, description = "The values of each id.", body = ReadingsByIdAnswer),
+        (
+            status = 414,
+            description = "The request line is longer than 64 KiB. Split the ids into several \
+                requests.",
+        ),
+        (
+            status = 431,
+            description = "Request line and headers are longer than 96 KiB. Split the ids into \
+                several requests.",
+        ),
         ReadProblems,
         KeyProblems,
     ),
