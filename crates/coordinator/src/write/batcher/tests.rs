@@ -117,8 +117,12 @@ pub(crate) fn items(id: u32) -> Vec<TenantItems> {
     }]
 }
 
+/// Uses the real clock, because a paused one does not advance while this task keeps yielding.
 pub(crate) async fn until(condition: impl Fn() -> bool) {
+    const LIMIT: Duration = Duration::from_secs(30);
+    let begun = std::time::Instant::now();
     while !condition() {
+        assert!(begun.elapsed() < LIMIT, "the condition never held");
         tokio::task::yield_now().await;
     }
 }
