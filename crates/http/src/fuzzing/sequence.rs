@@ -115,12 +115,12 @@ fn compared_part(line: &str) -> Option<&str> {
 }
 
 /// Sends the input and closes the client's side. Returns the statuses and echoes that arrive.
-async fn echoes(input: &[u8], fast_path: Option<Arc<FrontEcho>>) -> Vec<String> {
+async fn echoes(input: &[u8], routes: Routes, fast_path: Option<Arc<FrontEcho>>) -> Vec<String> {
     let (mut requests, server_input) = duplex(input.len() + 1);
     let (mut responses, server_output) = duplex(output_capacity(input));
     let (_sender, drain) = watch::channel(());
     let serving = Serving {
-        routes: routes(),
+        routes,
         fast_path,
         caller: Caller::default(),
         drain,
@@ -150,8 +150,8 @@ pub fn request_sequence(input: &[u8]) -> (usize, usize) {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = runtime.enable_time().build().expect("a runtime");
     let front = Arc::new(FrontEcho::default());
-    let with_front = runtime.block_on(echoes(input, Some(Arc::clone(&front))));
-    assert_eq!(with_front, runtime.block_on(echoes(input, None)));
+    let with_front = runtime.block_on(echoes(input, routes(), Some(Arc::clone(&front))));
+    assert_eq!(with_front, runtime.block_on(echoes(input, routes(), None)));
     let by_front = front.0.load(Ordering::Relaxed);
     let echoed = with_front.iter().filter(|part| part.starts_with(ECHO));
     (by_front, echoed.count() - by_front)
@@ -220,6 +220,28 @@ mod tests {
                 );
             }
         }
+    }
+
+    /// Keeps the request's body unread until the response is sent.
+    async fn early_echo(request: Request) -> Body {
+        Body::from_stream(stream::once(async move {
+            drop(request);
+            Ok::<_, Infallible>(format!("{ECHO}{}\n", "a".repeat(1_000)))
+        }))
+    }
+
+    /// Only then does hyper wait for the next head while its writes are still blocked.
+    #[tokio::test]
+    async fn a_response_that_ends_before_its_request_arrives_whole() {
+        let table = RouteTable::new(Default::default());
+        let table = table.plain(Needed::Nothing, Method::POST, OTHER_PATH, early_echo);
+        let early =
+            b"POST /other HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n2\r\n[]\r\n0\r\n\r\n";
+        let input = [&early[..], &WAIT, POST.as_bytes()].concat();
+        let front = Arc::new(FrontEcho::default());
+        let parts = echoes(&input, Routes::new(table, ()), Some(Arc::clone(&front))).await;
+        assert_eq!(parts.get(1), Some(&format!("{ECHO}{}", "a".repeat(1_000))));
+        assert_eq!(front.0.load(Ordering::Relaxed), 1);
     }
 
     proptest! {
