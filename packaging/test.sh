@@ -15,7 +15,7 @@ trap 'exit 1' INT TERM
 cp "$1"/* "$checkout/packaging/answers.sh" "$checkout/packaging/test-deb.sh" "$scratch"
 cd "$scratch"
 sha256sum --check --strict SHA256SUMS
-grep -m 2 -A 1 '^curl ' "$checkout/README.md" >curls
+grep -m 3 -A 1 '^curl ' "$checkout/README.md" >curls
 export CURLS=curls
 for name in $(env | sed -n 's/^\(HEADCOUNT_[A-Z0-9_]*\)=.*/\1/p'); do unset "$name"; done
 
@@ -65,7 +65,7 @@ has_one_item() { test "$(headcount count --url "$url" "$1" | cut -f 2)" = 1; }
 python_client() {
     pip install --quiet --disable-pip-version-check "$2"
     sed -n '/^```python/,/^```/p' "$checkout/README.md" |
-        sed "/^\`/d; s|http://localhost:3000|$url|; s/acme/$1/" | python
+        sed "/^\`/d; s|http://localhost:3000|$url|; s/asd/$1/" | python
     has_one_item "$1"
     pip uninstall --quiet --yes headcount
     echo "Python client from $1: counted"
