@@ -18,6 +18,18 @@ pub(crate) enum ReadProblems {
     Unavailable(Problem),
 }
 
+/// The error responses of a read whose query string repeats a parameter many times.
+#[derive(IntoResponses)]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+pub(crate) enum LongQueryProblems {
+    /// The request line is longer than 64 KiB. Split the request into several.
+    #[response(status = 414)]
+    LineTooLong,
+    /// Request line and headers are longer than 96 KiB. Split the request into several.
+    #[response(status = 431)]
+    HeadTooLong,
+}
+
 /// The error responses of every route that needs an API key, if the service has keys.
 #[derive(IntoResponses)]
 #[expect(dead_code, reason = "used only for the OpenAPI description")]

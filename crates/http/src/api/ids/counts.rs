@@ -9,7 +9,9 @@ use bytes::Bytes;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::api::openapi_types::{KeyProblems, ReadParams, ReadProblems, TenantParam};
+use crate::api::openapi_types::{
+    KeyProblems, LongQueryProblems, ReadParams, ReadProblems, TenantParam,
+};
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::{Problem, to_json};
@@ -185,16 +187,7 @@ pub(crate) async fn count(
             description = "The counts of the tenants, in the order of the request.",
             body = CountsAnswer,
         ),
-        (
-            status = 414,
-            description = "The request line is longer than 64 KiB. Split the tenants into several \
-                requests.",
-        ),
-        (
-            status = 431,
-            description = "Request line and headers are longer than 96 KiB. Split the tenants into \
-                several requests.",
-        ),
+        LongQueryProblems,
         ReadProblems,
         KeyProblems,
     ),

@@ -13,7 +13,7 @@ use super::meter_reads::MeterReads;
 use super::reading_list::rfc_3339;
 use crate::api::ids::counts::TenantText;
 use crate::api::openapi_types::{
-    IdParam, IdText, KeyProblems, ReadParams, ReadProblems, TenantParam,
+    IdParam, IdText, KeyProblems, LongQueryProblems, ReadParams, ReadProblems, TenantParam,
 };
 use crate::app::App;
 use crate::connection::caller::Caller;
@@ -147,16 +147,7 @@ pub(crate) async fn get_reading(
     params(ByIdParams, ReadParams),
     responses(
         (status = 200, description = "The values of each id.", body = ReadingsByIdAnswer),
-        (
-            status = 414,
-            description = "The request line is longer than 64 KiB. Split the ids into several \
-                requests.",
-        ),
-        (
-            status = 431,
-            description = "Request line and headers are longer than 96 KiB. Split the ids into \
-                several requests.",
-        ),
+        LongQueryProblems,
         ReadProblems,
         KeyProblems,
     ),
