@@ -11,8 +11,8 @@ use headcount_model::GroupedItems;
 pub const INVALID_ITEMS_MAX: usize = 100;
 
 /// The error for an erased tenant. The message follows the field's name.
-pub const ERASED: &str = "is erased, and takes no items, events or voids; on a single node, see \
-    `headcount erase --reopen`";
+pub const ERASED: &str = "is erased, and takes no items, events or voids; use a new name, or \
+    `headcount erase --reopen` on a single node";
 
 /// An error of one item.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

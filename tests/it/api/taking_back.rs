@@ -16,8 +16,8 @@ use headcount_testkit::wait;
 
 const SHAPES: [[&str; 2]; 2] = [["--partitions", "1"], ["--partitions", "4"]];
 const USAGE: &str = "/items/a/usage?from=2025-05-01";
-const ERASED: &str = "tenant is erased, and takes no items, events or voids; on a single node, \
-    see `headcount erase --reopen`";
+const ERASED: &str = "tenant is erased, and takes no items, events or voids; use a new name, or \
+    `headcount erase --reopen` on a single node";
 
 async fn ask(node: &Node, method: Method, path: &str) -> ApiResponse {
     ApiResponse::of(node.request(method, path)).await
