@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use super::*;
+use crate::write::batcher::tests::until;
 use crate::{Aftermath, StillIncomplete};
 use headcount_rpc::messages::{Loss, LossPlan};
 
@@ -258,9 +259,7 @@ async fn an_own_batch_that_is_in_flight_is_not_lost_yet() {
         let coordinator = world.coordinator.clone();
         async move { coordinator.write(items(2).into()).await }
     });
-    while world.coordinator.inner.writer.batchers[0].submitted() < 2 {
-        tokio::task::yield_now().await;
-    }
+    until(|| world.coordinator.inner.writer.batchers[0].submitted() >= 2).await;
     world.counters[0].apply(&own(2));
     assert_eq!(world.count(Consistency::Session).await, Ok((2, true)));
     world.counters[0].lose_disk();

@@ -557,4 +557,4 @@ mod limit_tests {
 }
 
 #[cfg(test)]
-pub(super) mod tests;
+pub(crate) mod tests;

@@ -304,9 +304,13 @@ mod tests {
         world.control.send(Command::Begin).await.expect("it runs");
         let lost = Delivered::PossibleLoss { why: "test".into() };
         world.log.send(lost).expect("it runs");
-        while world.counter.losses() == 0 {
-            tokio::task::yield_now().await;
-        }
+        let reported = async {
+            while world.counter.losses() == 0 {
+                tokio::task::yield_now().await;
+            }
+        };
+        let reported = tokio::time::timeout(Duration::from_secs(30), reported).await;
+        reported.expect("the loss is reported");
         world.finish(0).await;
         assert_eq!(world.state().await, (0, false));
         world.control.send(Command::Begin).await.expect("it runs");

@@ -60,7 +60,10 @@ async fn problem(counter: &LocalCounter<MemoryReader>) -> Option<String> {
 }
 
 /// Waits until the counter reports a problem, or none.
-async fn until_problem(counter: &LocalCounter<MemoryReader>, is_there: bool) -> Option<String> {
+pub(super) async fn until_problem(
+    counter: &LocalCounter<MemoryReader>,
+    is_there: bool,
+) -> Option<String> {
     let deadline = Instant::now() + LIMIT;
     loop {
         let problem = problem(counter).await;

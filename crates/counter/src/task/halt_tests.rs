@@ -10,6 +10,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::full_tests::until_problem;
 use crate::{CounterError, CounterTask, LocalCounter};
 use headcount_log::{Delivered, Deliveries, Delivery, DeliveryError, DeliveryTag};
 use headcount_model::{
@@ -148,9 +149,7 @@ async fn a_counter_stands_at_what_it_cannot_read_and_answers() {
     // Earlier batches are committed although the log allows a long delay; later ones are not
     // requested.
     script.was_asked(&[Asked::Acknowledge, Asked::Leave]).await;
-    while counter.status().await.expect("it runs").problem.is_none() {
-        tokio::task::yield_now().await;
-    }
+    until_problem(&counter, true).await;
     assert_eq!(count(&counter, 1).await, (1, true));
     assert_eq!(count(&counter, 2).await, (1, false));
     let status = counter.status().await.expect("it runs");
