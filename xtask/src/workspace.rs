@@ -14,7 +14,7 @@ use headcount_testkit::{process, reaper};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 /// Timeout of a build: everything, optimized, on two busy cores.
-pub const BUILD_LIMIT: Duration = Duration::from_secs(30 * 60);
+pub const BUILD_LIMIT: Duration = Duration::from_secs(60 * 60);
 
 /// The directories of one checkout.
 #[derive(Debug, Clone)]
