@@ -84,7 +84,7 @@ pub fn markdown(judged: &[Judged]) -> String {
     });
     let lines = Vec::from_iter(lines);
     format!(
-        "# Mutants\n\nWritten by a whole run of `cargo xtask mutants`. \
+        "# Mutants\n\nA whole run of `cargo xtask mutants` rewrites this file. \
          [docs/testing](../testing/README.md#mutants) describes the method.\n\n\
          {} of {} [seeded faults](../../testing/mutants) were found when they last ran.\n{}",
         judged.len() - lines.len(),
