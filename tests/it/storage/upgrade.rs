@@ -70,7 +70,10 @@ const PLAIN: Contents = Contents {
 };
 
 /// The data directories and backups of each format.
-const SOURCES: [(&str, &str, Contents); 13] = [
+const SOURCES: [(&str, &str, Contents); 16] = [
+    ("e47c679f", "folder", METERED_FOLDER),
+    ("e47c679f", "backup", METERED_BACKUP),
+    ("e47c679f", "whole.backup", METERED_BACKUP),
     ("45cdcaf3", "folder", METERED_FOLDER),
     ("45cdcaf3", "backup", METERED_BACKUP),
     ("45cdcaf3", "whole.backup", METERED_BACKUP),
@@ -278,6 +281,7 @@ async fn backup_directories_are_continued() {
     continues_the_backup("a7b70edb", FOLDER).await;
     continues_the_backup("a7edb554", METERED_FOLDER).await;
     continues_the_backup("45cdcaf3", METERED_FOLDER).await;
+    continues_the_backup("e47c679f", METERED_FOLDER).await;
 }
 
 async fn continues_the_backup(release: &str, contents: Contents) {
@@ -355,7 +359,7 @@ async fn old_records_that_span_blocks_are_converted_and_salvaged() {
     }
 }
 
-/// Asserts the measures of the tenant `busy` of 45cdcaf3, and returns its list.
+/// Asserts the measures of the tenant `busy`, and returns its list.
 async fn assert_busy(node: &Node) -> Value {
     for (query, total) in [
         ("measure=sum", "622335"),
@@ -375,7 +379,12 @@ async fn assert_busy(node: &Node) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn old_chunks_give_the_same_answers_in_place_salvaged_and_rewritten() {
-    let mut service = Upgraded::from("45cdcaf3", "whole.backup");
+    assert_chunks_are_kept("45cdcaf3").await;
+    assert_chunks_are_kept("e47c679f").await;
+}
+
+async fn assert_chunks_are_kept(release: &str) {
+    let mut service = Upgraded::from(release, "whole.backup");
     let (listed, old_runs) = (assert_busy(&service.node).await, service.runs());
     let dir = service.dir.path();
     tells(
@@ -401,7 +410,13 @@ async fn old_chunks_give_the_same_answers_in_place_salvaged_and_rewritten() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn old_books_are_continued() {
-    let service = Upgraded::from("45cdcaf3", "folder");
+    assert_books_are_continued("45cdcaf3").await;
+    assert_books_are_continued("e47c679f").await;
+}
+
+async fn assert_books_are_continued(release: &str) {
+    let service = Upgraded::from(release, "folder");
+    assert_busy(&service.node).await;
     let close = |to: &str| {
         let command = format!("close books --to {to} --json --url {}", service.node.url());
         let printed = tells(service.dir.path(), &command, 0, "");
@@ -418,4 +433,6 @@ async fn old_books_are_continued() {
     billed.sort_by_key(Value::to_string);
     assert_eq!(billed, ["-1.25", "-10", "15", "2.5"]);
     assert_eq!(close("2025-05-05"), [""; 0]);
+    // Compares the stored entries and measures too, and not only the digests.
+    assert_eq!(close("2025-05-06 --recheck"), [""; 0]);
 }
