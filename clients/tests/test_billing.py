@@ -1,0 +1,282 @@
+"""The program in `examples/billing`, against a real service: every fee and reading is billed once, at its own price."""
+
+import json
+import os
+import random
+import re
+import shutil
+import subprocess
+from collections import Counter
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from pathlib import Path
+from zoneinfo import ZoneInfo
+
+import pytest
+from harness import PROGRAM, PYTHON, ROOT, WAIT_MAX_S, run
+
+EXAMPLE = ROOT / "examples/billing"
+HEADER = "tenant,start,tz,cancelled,plan"
+USERS = "tokens:distinct:user"
+DAY = timedelta(days=1)
+
+
+class Shop:
+    """A user's copy of the example."""
+
+    def __init__(self, service, home):
+        self.service, self.home, self.ids = service, shutil.copytree(EXAMPLE, home / "billing"), 0
+        (home / "headcount").symlink_to(Path(PROGRAM).resolve())
+        env = {**os.environ, "PATH": f"{home}:{os.environ['PATH']}", "HEADCOUNT_URL": f"unix:{service.socket}"}
+        self.options = {"cwd": self.home, "env": env}
+
+    def post(self, when, tokens, tenant="acme", meter="tokens", **dimensions):
+        self.ids += 1
+        reading = {"tenant": tenant, "id": self.ids, "time": when if "T" in when else f"{when}T11:00:00Z"}
+        reading |= {"values": {meter: tokens}, "dimensions": dimensions}
+        self.service.http.post("/readings", json=reading).raise_for_status()
+        return self.ids
+
+    def close(self, end, *flags):
+        meters = ["--meter=tokens", f"--meter={USERS}"]
+        run("headcount", "close", "books/tenant-acme", "--tenant=acme", f"--to={end}", *meters, *flags, **self.options)
+
+    def bill(self, today, *rows, content=None, status=0):
+        (self.home / "rows.csv").write_bytes("\n".join([HEADER, *rows]).encode() if content is None else content)
+        command = [PYTHON, "-B", "bill.py", "rows.csv", "books", f"--today={today}"]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_MAX_S, **self.options)
+        assert done.returncode == status and "Traceback" not in done.stderr, done.stderr
+        lines, self.errors = [json.loads(line) for line in done.stdout.splitlines()], done.stderr
+        assert len({line["key"] for line in lines}) == len(lines)
+        return lines
+
+    def edit(self, name, old, new):
+        path = self.home / name
+        assert old in path.read_text()
+        path.chmod(0o644)
+        path.write_text(path.read_text().replace(old, new))
+
+
+@pytest.fixture
+def shop(service, tmp_path):
+    return Shop(service, tmp_path)
+
+
+def amounts(lines, item, by="key", tenant="acme"):
+    return [f"{line[by]} {line['amount']}" for line in lines if (line["tenant"], line["item"]) == (tenant, item)]
+
+
+def test_the_readme_changes_a_plan_and_brings_a_customer_back(shop):
+    blocks = dict(re.findall(r"```(\w+)\n(.*?)```", (EXAMPLE / "README.md").read_text(), re.S))
+    shop.post("2025-02-10", 9000, user="ann")
+    for day in ["2025-04-09", "2025-04-11"]:
+        shop.post(day, 11_000, user="ann")
+    assert json.loads(blocks["json"]) in shop.bill("2025-05-10", content=blocks["csv"].encode())
+    shop.post("2025-02-11", 2000, user="ann")
+    lines = shop.bill("2025-09-01", content=blocks["csv"].encode())
+    assert amounts(lines, "fee", "period")[2:5] == ["2025-03-31 20.00", "2025-04-10 100.00", "2025-05-10 100.00"]
+    assert amounts(lines, "tokens", "period")[1:] == ["2025-03-31 95.00", "2025-04-10 4.00", "2025-01-31 15.00"]
+    assert amounts(lines, USERS, "period")[1:] == ["2025-03-31 0.00", "2025-04-10 0.00"]
+    assert amounts(lines, "fee", "period", "globex") == ["2025-02-15 20.00", "2025-08-01 20.00"]
+
+
+def test_peaks_are_billed_in_each_period_whose_plan_prices_them(shop):
+    for day, gb in [("2025-01-02", 50), ("2025-01-12", 30), ("2025-01-22", 70)]:
+        shop.post(day, gb, meter="gb")
+    lines = shop.bill("2025-02-20", "acme,2025-01-01,UTC,,pro", "acme,2025-01-10,UTC,,Pro", "acme,2025-01-20,UTC,,")
+    assert amounts(lines, "gb:max", "period") == ["2025-01-01 5.00", "2025-01-10 3.00"]
+
+
+def test_a_meter_that_never_had_a_price_is_refused(shop):
+    shop.post("2025-01-02", 5, meter="calls")
+    shop.close("2025-02-01", "--from=2025-01-01", "--meter=calls")
+    assert shop.bill("2025-02-01", "acme,2025-01-01,UTC,", status=1) == []
+    assert "no price for calls" in shop.errors
+
+
+def test_manual_closings_leave_one_fee_a_month_under_the_keys_of_0_6(shop):
+    shop.close("2025-08-15", "--from=2025-08-01T09:00:00Z")
+    shop.close("2025-10-20")
+    lines = shop.bill("2025-12-01", "acme,2025-08-01,UTC,")
+    assert [(line["key"], line["period"]) for line in lines] == [
+        ("acme/2025-08-15/fee/2025-08-01", "2025-08-01"),
+        ("acme/2025-10-20/fee/2025-08-15", "2025-09-01"),
+        ("acme/2025-10-20/fee/2025-10-01", "2025-10-01"),
+        ("acme/2025-12-01/fee/2025-11-01", "2025-11-01"),
+    ]
+
+
+def test_a_return_that_0_6_closed_on_the_old_anniversary_is_not_billed_again(shop):
+    for month in [1, 2, 3]:
+        shop.close(f"2025-0{month + 1}-10", f"--from=2025-0{month}-10")
+    lines = shop.bill("2025-05-18", "acme,2025-01-10,UTC,2025-02-05", "acme,2025-03-18,UTC,")
+    printed_by_0_6 = ["acme/2025-02-10/fee/2025-01-10", "acme/2025-04-10/fee/2025-03-10"]
+    assert [line["key"] for line in lines] == [*printed_by_0_6, "acme/2025-05-18/fee/2025-04-18"]
+
+
+def test_a_name_with_a_space_keeps_its_books(shop):
+    flags = ["--tenant=acme ", "--meter=tokens", "--from=2025-01-01", "--to=2025-02-01"]
+    run("headcount", "close", "books/tenant-acme%20", *flags, **shop.options)
+    assert [line["key"] for line in shop.bill("2025-02-01", "acme ,2025-01-01,UTC,")] == [
+        "acme /2025-02-01/fee/2025-01-01"
+    ]
+
+
+def test_each_group_has_a_key_and_the_first_keeps_the_key_of_0_6(shop):
+    shop.edit("prices.py", "GROUP_BY: list[str] = []", 'GROUP_BY = ["model"]')
+    shop.post("2025-01-02", 12_000, model="large")
+    shop.post("2025-01-02", 5000, model="small/1")
+    lines = shop.bill("2025-02-01", "acme,2025-01-01,UTC,")
+    key = "acme/2025-02-01/tokens/2025-01-01"
+    assert amounts(lines, "tokens") == [f"{key} 100.00", f"{key}/model=small%2F1 40.00"]
+    assert [line.get("dimensions") for line in lines] == [None, {"model": "large"}, {"model": "small/1"}]
+
+
+def test_closings_of_the_same_day_have_different_keys(shop):
+    for hour, flags in [(12, ["--from=2025-01-01"]), (13, []), (14, [])]:
+        shop.post("2025-01-02", 2000)
+        shop.close(f"2025-01-15T{hour}:00:00Z", *flags)
+    lines = shop.bill("2025-02-01", "acme,2025-01-01,UTC,")
+    assert amounts(lines, "tokens", "period") == ["2025-01-01 10.00", "2025-01-01 20.00", "2025-01-01 20.00"]
+
+
+def test_a_month_can_start_on_a_day_without_midnight(shop):
+    lines = shop.bill("2025-10-07", "acme,2025-08-07,America/Santiago,")
+    assert amounts(lines, "fee") == ["acme/2025-09-07/fee/2025-08-07 20.00", "acme/2025-10-07/fee/2025-09-07 20.00"]
+
+
+def test_edits_of_the_past_are_refused_before_anything_is_closed(shop):
+    row = "acme,2025-01-10,UTC,2025-02-05"
+    issued = shop.bill("2025-03-10", row)
+    for edited, error in {
+        "acme,2025-03-18,UTC,": "the books start on 2025-01-10",
+        "acme,2025-01-10,UTC,": "fee/2025-02-10: no line becomes 20.00",
+        "acme,2025-01-10,UTC,2025-01-10": "fee/2025-01-10: 20.00 becomes no line",
+        f"{row},pro": "20.00 becomes 100.00",
+    }.items():
+        assert shop.bill("2025-06-01", edited, status=1) == []
+        assert error in shop.errors
+    assert len(list(shop.home.glob("books/*/*Z"))) == 2
+    assert shop.bill("2025-03-10", row) == issued
+    (shop.home / "books/tenant-acme/issued.json").unlink()
+    assert amounts(shop.bill("2025-03-10", f"{row},pro"), "fee", "period") == ["2025-01-10 100.00"]
+
+
+def test_damaged_books_stop_only_their_customer(shop):
+    rows = [f"{tenant},2025-01-01,UTC," for tenant in ["acme", "b", "c", "-d/e"]]
+    shop.post("2025-01-02", 2000)
+    issued = shop.bill("2025-02-01", *rows)
+    shop.edit("books/tenant-acme/2025-02-01T000000.000Z/totals.ndjson", "2000", "1000")
+    shop.edit("books/tenant-b/issued.json", "}", "")
+    shutil.rmtree(shop.home / "books/tenant-c/2025-02-01T000000.000Z")
+    assert shop.bill("2025-02-01", *rows, status=1) == issued[-1:]
+    assert re.search("totals.ndjson was changed.*issued.json is damaged.*not billed: acme, b, c\n", shop.errors, re.S)
+
+
+def test_ordinary_spellings_give_the_same_lines(shop):
+    plain = "tenant,start,tz,cancelled\nmüller,2025-01-25,UTC,2025-02-25\n"
+    expected = shop.bill("2025-03-25", content=plain.encode())
+    assert amounts(expected, "fee", "period", "müller") == ["2025-01-25 20.00"]
+    dates = ["2/25/2025", "25.02.2025", "25-Feb-2025", '"February 25th, 2025"', "20250225", "2025/2/25 12:00 AM"]
+    dates += ["2025-02-25T00:00:00.000Z", "2025-02-25 00:00:00+00"]
+    for content in [
+        # Rows with the same start must be equal, so one file checks all dates.
+        (plain + "".join(f"müller,2025-01-25,utc,{day}\n" for day in dates)).encode(),
+        plain.replace(",", "\t").replace("\n", "\r\n").encode("utf-16"),
+        f"Customers\n\n{plain},,,\n{plain}".replace(",", " ; ").replace("cancelled", "Canceled").encode("utf-8-sig"),
+    ]:
+        assert shop.bill("2025-03-25", content=content) == expected
+    assert len(shop.bill("2025-03-25", *(f"acme,2025-01-25,UTC{cell}" for cell in ["", ", ", ",NULL"]))) == 2
+
+
+def test_a_bad_row_is_named_and_stops_only_its_customer(shop):
+    bad = {
+        "a,2025-02-01,UTC,3/10/2025": "ambiguous; write 2025-03-10 or 2025-10-03",
+        "b,2025-01-01,UTC,,pro": "another row also starts",
+        "c,2025-02-01,Asia/Tokyo,": "tz must be UTC",
+        "d,2025-02-30,UTC,": "cannot read '2025-02-30'",
+        "e,2025-01-01T00:00:00Z,America/New_York,": "ambiguous",
+        "f,2025-01-01,Berlin,": "unknown tz",
+        "g,2025-01-01,UTC,,gold": "unknown plan",
+        "h,2025-01-01,UTC,2024-01-01": "cancelled is before start",
+        "i,2025-01-01,UTC,,,pro": "more cells",
+        "j,0001-01-01,Asia/Tokyo,": "1970",
+        "k\tl,2025-01-01,UTC,": "control character",
+        ",2025-01-01,UTC,": "tenant is empty",
+        "müller,2025-01-01,UTC,": "not UTF-8",
+    }
+    rows = [HEADER, *(f"{tenant},2025-01-01,UTC," for tenant in "abc"), *bad, "acme,2025-01-01,UTC,"]
+    lines = shop.bill("2025-02-01", content="\n".join(rows).encode("cp1252"), status=1)
+    assert [line["tenant"] for line in lines] == ["acme"]
+    for number, error in enumerate(bad.values(), 5):
+        assert re.search(f"line {number}: .*{error}", shop.errors)
+    for text, error in {"": "header is missing", f"{HEADER},plan": "named plan", f'{HEADER}\n"a\nb': "line 2"}.items():
+        assert shop.bill("2025-02-01", content=text.encode(), status=1) == []
+        assert error in shop.errors
+
+
+def model_price(plan, tokens, users):
+    if plan == "pro":
+        return max(tokens - 10_000, 0) * Decimal("0.004") + max(users - 5, 0) * 4
+    return max(tokens - 1000, 0) * Decimal("0.01") - max(tokens - 10_000, 0) * Decimal("0.005") + max(users - 1, 0) * 5
+
+
+def model(rows, manual, readings, today):
+    """Walks through the days, and returns the fees and the cost of usage of each finished period."""
+    periods, day = [], min(rows)
+    while day <= today:
+        start = max(start for start in rows if start <= day)
+        cancelled, plan = rows[start]
+        renews = day.day == start.day or (day.day < start.day and (day + DAY).day == 1)
+        if renews or day in manual:
+            periods.append((day, plan, renews and day < (cancelled or date.max), []))
+        periods[-1][3].extend(reading for reading in readings if reading[0] == day)
+        day += DAY
+    fees = [f"{day} {100 if plan == 'pro' else 20}.00" for day, plan, has_fee, _ in periods[:-1] if has_fee]
+    costs = {
+        str(day): model_price(plan, sum(tokens for _, tokens, _ in used), len({user for *_, user in used}))
+        for day, plan, _, used in periods[:-1]
+    }
+    return fees, costs
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_random_histories_bill_each_month_and_reading_once(shop, seed):
+    rng = random.Random(seed)
+    zone = rng.choice(["UTC", "Europe/Berlin", "America/Havana", "Pacific/Auckland"])
+    first = today = date(2024, 1, rng.choice([1, 10, 29, 30, 31]))
+    rows, manual, readings, lines = {first: (None, "standard")}, set(), {}, []
+
+    def bill():
+        texts = [f"acme,{start},{zone},{cancelled or ''},{plan}" for start, (cancelled, plan) in rows.items()]
+        printed = shop.bill(today, *rng.sample(texts, len(texts)))
+        assert printed[: len(lines)] == lines
+        return printed
+
+    for _ in range(7):
+        day, (cancelled, plan) = today + rng.randrange(1, 20) * DAY, rows[max(rows)]
+        today = day + rng.randrange(30) * DAY
+        event = rng.choice(["cancel", "subscribe", "close"])
+        if event == "cancel":
+            rows[max(rows)] = (cancelled or day, plan)
+        elif event == "subscribe":
+            rows[day] = (None, rng.choice(["standard", "pro"]))
+        for _ in range(5):
+            day = first + rng.randrange((today - first).days) * DAY
+            tokens, user = rng.randrange(1, 900) * 10, rng.choice("abcdefgh")
+            when = datetime.combine(day, rng.choice([time(1), time(23, 59)]), ZoneInfo(zone))
+            readings[shop.post(when.isoformat(), tokens, user=user)] = (day, tokens, user)
+        del readings[voided := rng.choice(list(readings))]
+        shop.service.http.post("/readings/voids", json=[{"tenant": "acme", "id": voided}]).raise_for_status()
+        lines = bill()
+        if event == "close" and lines:
+            shop.close(today)
+            manual.add(today)
+    # One more closing takes the last adjustments.
+    today += 31 * DAY
+    lines, billed = bill(), Counter()
+    for line in lines:
+        billed[line["period"]] += Decimal(line["amount"]) * (line["item"] != "fee")
+    fees, costs = model(rows, manual, readings.values(), today)
+    assert amounts(lines, "fee", "period") == fees
+    assert billed == Counter(costs)

@@ -1,0 +1,119 @@
+"""Prices a customer's closings. Keys are unique, and a later closing changes no line of an earlier one."""
+
+from collections.abc import Container, Iterator
+from dataclasses import dataclass, field, replace
+from datetime import datetime
+from decimal import Decimal
+from typing import Any
+from urllib.parse import urlencode
+
+from subscriptions import Month, Subscription, billing_months
+
+Line = dict[str, Any]
+# The lines of each closing, by the closing's end.
+Invoices = dict[str, list[Line]]
+
+
+@dataclass(frozen=True)
+class Closing:
+    """`from` and `to` of closing.json, and the rows of totals.ndjson."""
+
+    start: str
+    end: str
+    rows: list[dict[str, Any]]
+
+
+@dataclass(frozen=True)
+class Charge:
+    item: str
+    period: str
+    key_period: str
+    quantity: Decimal
+    amount: Decimal
+    dimensions: dict[str, str] = field(default_factory=dict)
+
+
+def local(boundary: str) -> datetime:
+    """The books write times in the customer's zone, so dropping the offset gives the local time."""
+    return datetime.fromisoformat(boundary[:19])
+
+
+def fees(closing: Closing, months: list[Month]) -> Iterator[Charge]:
+    """A fee belongs to the closing in which its month starts. A manual closing can have no fee, or several."""
+    due = [month for month in months if month.has_fee and local(closing.start) <= month.start < local(closing.end)]
+    for number, month in enumerate(due):
+        start = month.start.isoformat()
+        # The first fee's key depends only on the closing, so a corrected start date cannot bill the fee again.
+        key_period = closing.start if number == 0 else start
+        yield Charge("fee", start, key_period, Decimal(1), month.plan.monthly_fee)
+
+
+def usage(closing: Closing, months: list[Month]) -> Iterator[Charge]:
+    """An adjustment is priced with its own period's plan, in the tiers that this period has reached."""
+    for row in closing.rows:
+        meter, value, total = row["meter"], Decimal(row["value"]), Decimal(row["period_total"])
+        if not value:
+            continue
+        *former_plans, plan = [month.plan for month in months if month.start <= local(row["from"])]
+        if meter in plan.tiers:
+            amount = plan.price(meter, total) - plan.price(meter, total - value)
+            dimensions = {name: text for name, text in row["dimensions"].items() if text is not None}
+            yield Charge(meter, row["from"], row["from"], value, amount, dimensions)
+        # The books go on closing a former plan's meters, which the customer no longer pays for.
+        elif not any(meter in former.tiers for former in former_plans):
+            raise ValueError(f"the plan of {row['from'][:10]} has no price for {meter}; add one to prices.py")
+
+
+def unique_key(tenant: str, closing: Closing, charge: Charge, taken: Container[str]) -> str:
+    """The shortest free key. Closings are never rewritten, so every run assigns the same keys."""
+    # Several closings can adjust one period, so the key names both the closing and the period.
+    key = f"{tenant}/{closing.end[:10]}/{charge.item}/{charge.key_period[:10]}"
+    if key in taken and charge.dimensions:
+        key += "/" + urlencode(sorted(charge.dimensions.items()))
+    if key in taken:
+        # Manual closings can end on the same day.
+        key += f"/{closing.end}/{charge.key_period}"
+    assert key not in taken, "a closing has one row for each meter, period and group"
+    return key
+
+
+def make_invoices(tenant: str, history: list[Subscription], closings: list[Closing]) -> Invoices:
+    if not closings:
+        return {}
+    if local(closings[0].start).date() != history[0].start:
+        raise ValueError(
+            f"the books start on {closings[0].start[:10]}, but the first row on {history[0].start}; "
+            "restore the original row, and add a new row for a return or a change of plan"
+        )
+    months = list(billing_months(history, local(closings[-1].end).date()))
+    # Books that were opened during the day still owe the first fee.
+    months[0] = replace(months[0], start=local(closings[0].start))
+    invoices: Invoices = {closing.end: [] for closing in closings}
+    keys: set[str] = set()
+    for closing in closings:
+        for charge in [*fees(closing, months), *usage(closing, months)]:
+            line: Line = {
+                "key": unique_key(tenant, closing, charge, keys),
+                "tenant": tenant,
+                "invoice": closing.end[:10],
+                "item": charge.item,
+                "period": charge.period[:10],
+                "quantity": f"{charge.quantity:f}",
+                "amount": str(charge.amount),
+            }
+            if charge.dimensions:
+                line["dimensions"] = charge.dimensions
+            keys.add(line["key"])
+            invoices[closing.end].append(line)
+    return invoices
+
+
+def changes(issued: Invoices, current: Invoices) -> list[str]:
+    """Describes each line that an issued invoice would gain, lose or reprice."""
+    before = {line["key"]: line["amount"] for lines in issued.values() for line in lines}
+    after = {line["key"]: line["amount"] for end in issued for line in current.get(end, [])}
+    return [
+        f"{key}: {before.get(key, 'no line')} becomes {after.get(key, 'no line')}"
+        for key in before | after
+        if before.get(key) != after.get(key)
+    ]
