@@ -3,6 +3,7 @@
 import base64
 import os
 import re
+import shutil
 
 import pytest
 from harness import EXAMPLES, NODE, PYTHON, ROOT, TARGET, Proxy, run
@@ -269,6 +270,15 @@ def test_typescript_loads_as_commonjs(app, proxy, service):
     assert service.count("a") == 3
 
 
+def test_typescript_programs_of_every_release_compile(app):
+    """Each program compiled with the client of its release. If one fails, change the client, not the program."""
+    programs = sorted(shutil.copytree(ROOT / "clients/tests/releases", app / "releases").glob("*.mts"))
+    releases = set(re.findall(r"^## (\d+\.\d+)", (ROOT / "CHANGELOG.md").read_text(), re.M))
+    assert {program.stem for program in programs} == releases, "each release needs a program"
+    flags = ["--strict", "--declaration", "--skipDefaultLibCheck", "--target", "es2022", "--module", "nodenext"]
+    run(TARGET / "tools/web/node_modules/.bin/tsc", *flags, *programs, cwd=app)
+
+
 def test_typescript_reads_are_callbacks(app, proxy):
     (app / "callbacks.mts").write_text(f"""
         import {{ Client, type Id, type ReadOptions }} from "headcount";
@@ -290,8 +300,6 @@ def test_typescript_reads_are_callbacks(app, proxy):
                 return super.lookup.call(this, tenant, id, options);
             }}
         }}
-        // @ts-expect-error A number is not a deadline.
-        void (() => client.count("a", 250));
     """)
     flags = ["--strict", "--skipDefaultLibCheck", "--target", "es2022", "--module", "node16"]
     run(TARGET / "tools/web/node_modules/.bin/tsc", *flags, "callbacks.mts", cwd=app)

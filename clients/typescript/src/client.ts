@@ -4,9 +4,6 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
-/* eslint-disable @typescript-eslint/unified-signatures --
-   The overloads without options let a read be a callback, as in `names.map(client.count, client)`. */
-
 import { Deadline } from "./deadline.js";
 import { deliver, failuresOf } from "./delivery.js";
 import { DeliveryError, HeadcountError, InexactError, RequestError } from "./errors.js";
@@ -53,8 +50,13 @@ const PAGE_SIZE_MAX = 10_000;
 
 type Answer<T> = T & { exact: boolean };
 
-/** `bind` with a tenant keeps only the last overload, which must accept the index of `map`. A number is ignored. */
-type OptionsOrIndex = ReadOptions | number;
+/**
+ * `ReadOptions`, or an argument that a read ignores as a callback: the index in `names.map(client.count, client)`.
+ *
+ * The empty record turns off weak type detection, which would refuse the index, and adds no member to the options.
+ * Overloads would break wrappers of the type `Client["count"]`, and a union with `number` cannot be spread.
+ */
+type OptionsOrIndex = ReadOptions & Record<never, never>;
 
 /** The service omits `warnings` if there are none. */
 type Warned<T> = Omit<T, "warnings"> & { warnings?: string[] };
@@ -178,10 +180,7 @@ export class Client {
   }
 
   /** Returns the number of distinct ids of a tenant. */
-  count(tenant: string): Promise<number>;
-  /** Returns the number of distinct ids of a tenant. */
-  count(tenant: string, options?: ReadOptions): Promise<number>;
-  async count(tenant: string, options?: ReadOptions): Promise<number> {
+  async count(tenant: string, options?: OptionsOrIndex): Promise<number> {
     const { path, query } = route("/items/{tenant}/count", "/counts", { tenant: encodable(tenant) });
     const call = begin(is(tenant), options);
     const answer = await this.#read<TenantCount & { counts?: TenantCount[] }>(path, query, call);
@@ -189,10 +188,7 @@ export class Client {
   }
 
   /** Returns the counts of tenants. A long list takes several requests, and so is not of one moment. */
-  counts(tenants: readonly string[]): Promise<TenantCount[]>;
-  /** Returns the counts of tenants. A long list takes several requests, and so is not of one moment. */
-  counts(tenants: readonly string[], options?: ReadOptions): Promise<TenantCount[]>;
-  async counts(tenants: readonly string[], options?: ReadOptions): Promise<TenantCount[]> {
+  async counts(tenants: readonly string[], options?: OptionsOrIndex): Promise<TenantCount[]> {
     const names = tenants.map(encodable);
     if (names.length === 0) return [];
     this.#checkOpen();
@@ -206,10 +202,7 @@ export class Client {
   }
 
   /** Looks up an id. */
-  lookup(tenant: string, id: Id): Promise<Lookup>;
-  /** Looks up an id. */
-  lookup(tenant: string, id: Id, options?: OptionsOrIndex): Promise<Lookup>;
-  async lookup(tenant: string, id: Id, options?: ReadOptions): Promise<Lookup> {
+  async lookup(tenant: string, id: Id, options?: OptionsOrIndex): Promise<Lookup> {
     const names = { tenant: encodable(tenant), id: encodable(id) };
     const { path, query } = route("/items/{tenant}/ids/{id}", "/tenant/item", names);
     const answer = await this.#read<Lookup>(path, query, begin(is(tenant), options));
@@ -254,10 +247,7 @@ export class Client {
   }
 
   /** Returns what counts of the readings with an id. */
-  lookupReading(tenant: string, id: Id): Promise<ReadingLookup>;
-  /** Returns what counts of the readings with an id. */
-  lookupReading(tenant: string, id: Id, options?: OptionsOrIndex): Promise<ReadingLookup>;
-  async lookupReading(tenant: string, id: Id, options?: ReadOptions): Promise<ReadingLookup> {
+  async lookupReading(tenant: string, id: Id, options?: OptionsOrIndex): Promise<ReadingLookup> {
     const names = { tenant: encodable(tenant), id: encodable(id) };
     const { path, query } = route("/items/{tenant}/readings/{id}", "/tenant/reading", names);
     const answer = await this.#read<ReadingLookup>(path, query, begin(is(tenant), options));
@@ -283,10 +273,7 @@ export class Client {
   }
 
   /** Returns the meters of a tenant. A list that the service has cut short is inexact. */
-  meters(tenant: string): Promise<MeterNames[]>;
-  /** Returns the meters of a tenant. A list that the service has cut short is inexact. */
-  meters(tenant: string, options?: ReadOptions): Promise<MeterNames[]>;
-  async meters(tenant: string, options?: ReadOptions): Promise<MeterNames[]> {
+  async meters(tenant: string, options?: OptionsOrIndex): Promise<MeterNames[]> {
     const { path, query } = route("/items/{tenant}/meters", "/tenant/meters", { tenant: encodable(tenant) });
     const call = begin(is(tenant), options);
     const answer = await this.#read<{ meters: MeterNames[]; truncated?: boolean }>(path, query, call);
