@@ -80,12 +80,50 @@ stage_instructions() { cargo xtask instructions; }
 stage_deny() { cargo deny --workspace check bans licenses sources; }
 stage_web() { sh xtask/web/check.sh "$TOOLS/web"; }
 
+# Prints "KIND NAME" for each test that a command would run.
+listed() {
+    kind=$1
+    shift
+    all=$(CARGO_TERM_QUIET=true "$@" --list)
+    ignored=$(CARGO_TERM_QUIET=true "$@" --list --ignored)
+    printf '%s\n' "$all" | grep -vxF -e "$ignored" | sed -n "s/^\(.*\): test$/$kind \1/p"
+}
+
+# The cluster and crash tests that no other stage of CI runs. The ignored tests of `cluster-long` are left out, because
+# their optimized build alone takes longer than a slice.
+omitted() {
+    listed cluster clusters $(skipping $RISKS $FAULTS $BROWSER)
+    listed browser clusters $BROWSER
+    listed contract contracts $MODEL
+    listed stress tests --lib --test it -- $LONGEST
+}
+
+# Runs a command with the names of one kind in $slice. Without a name, the command would run every test.
+sliced() {
+    names=$(printf '%s\n' "$slice" | sed -n "s/^$1 //p")
+    shift
+    [ -z "$names" ] || "$@" --exact $names
+}
+
+# Each commit runs a part of the omitted tests, and always the same part, so that a failure repeats.
+stage_slice() {
+    set +x
+    candidates=$(omitted)
+    commit=${HEADCOUNT_TEST_SLICE:-$(git rev-parse HEAD || echo 0000000)}
+    slice=$(printf '%s\n' "$candidates" | sh xtask/slice.sh "$commit")
+    printf '%s\n' "$slice"
+    sliced cluster clusters
+    sliced browser clusters
+    sliced contract contracts
+    sliced stress tests --lib --test it --
+}
+
 # A renamed test must not leave its stage unnoticed.
 stage_tidy() {
     tests --test tidy
     set +x
-    names=$(tests --quiet --lib --test it --test cluster -- --list)
-    for part in $STORAGE $LONGEST $BROWSER $MAIN_BROWSER $RISKS $FAULTS $VARIANTS; do
+    names=$(tests --quiet --lib --test it --test cluster --test contract -- --list)
+    for part in $STORAGE $LONGEST $BROWSER $MAIN_BROWSER $MODEL $RISKS $FAULTS $VARIANTS; do
         case $names in *"$part"*) ;; *) echo "xtask/stages.sh: no test is named $part" && return 1 ;; esac
     done
 }

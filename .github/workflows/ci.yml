@@ -26,6 +26,7 @@ jobs:
           - risks,contract,cluster
           - clients,browser
           - simulator
+          - slice
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     # The tests install Debian's packages, and mount file systems.

@@ -19,6 +19,8 @@ mod mutants;
 mod pgo;
 mod procedures;
 mod releases;
+#[cfg(test)]
+mod slice_tests;
 mod stages;
 mod tools;
 mod torture;

@@ -77,7 +77,7 @@ const QUICK: [&str; 4] = ["fmt", "tidy", "unit", "doc-tests"];
 type Stage = (&'static str, Level, &'static str);
 
 /// Each level begins with the stages that need no tools, and so run during the installation.
-const STAGES: [Stage; 38] = [
+const STAGES: [Stage; 39] = [
     ("build", Test, ""),
     ("tidy", Test, ""),
     ("unit", Test, ""),
@@ -102,6 +102,12 @@ const STAGES: [Stage; 38] = [
     ("browser", Check, "http-clients playwright"),
     ("cluster", Check, "rabbitmq http-clients"),
     ("simulator", Check, ""),
+    // After the simulator, whose build in `.ci/run` would slow these tests down.
+    (
+        "slice",
+        Check,
+        "rabbitmq haproxy promtool http-clients playwright",
+    ),
     ("stress", All, ""),
     ("races", All, ""),
     ("simulator-long", All, ""),
