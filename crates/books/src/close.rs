@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 use std::future::ready;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -112,8 +112,8 @@ pub async fn close(
             let closing = closings.swap_remove(number);
             let is_ignored = options.request.asks_beyond(&closing.manifest);
             if is_ignored || options.recheck || options.refund_missing {
-                let why = "this period is closed already, so --meter, --ignore-meter, --by, \
-                           --recheck and --refund-missing change nothing";
+                let why = "this period is closed already, so --meter, --stop-meter, \
+                           --ignore-meter, --by, --recheck and --refund-missing change nothing";
                 on_event(Event::Warning(why));
             }
             Ok(closing)
@@ -124,18 +124,20 @@ pub async fn close(
 /// Reads the service's digests, and warns of usage that the closing would miss or bill twice.
 async fn survey(
     service: &Service,
-    (new, previous): (&Manifest, Option<&Manifest>),
+    new: &Manifest,
     periods: &Periods,
-    folder: &Path,
+    options: &Options,
     on_event: &OnEvent,
 ) -> Result<Survey, Error> {
     on_event(Event::Stage("comparing digests"));
     let survey = Survey::read(service, &new.tenants, periods).await?;
     let names = service.names(&new.tenants, survey.tenants.keys()).await?;
     let warnings = [
-        meter_checks::check_names(new, previous, &names)?,
+        meter_checks::check_names(new, periods, &names)?,
+        meter_checks::added(periods),
+        meter_checks::ignored_but_billed(&new.period, &options.request.ignored_meters),
         meter_checks::unbilled(service, new, &names).await?,
-        neighbours::warnings(folder, &new.tenants, periods.open()),
+        neighbours::warnings(&options.folder, &new.tenants, periods.open()),
     ];
     warnings
         .iter()
@@ -210,7 +212,7 @@ async fn close_new(
     let closed = Vec::from_iter(closings.iter().map(|closing| &closing.manifest));
     let periods = Periods::new(&closed, &manifest.period);
     let (previous, folder) = (closed.last().copied(), options.folder.as_path());
-    let survey = survey(&service, (&manifest, previous), &periods, folder, on_event).await?;
+    let survey = survey(&service, &manifest, &periods, options, on_event).await?;
     on_event(Event::Stage("reading the books"));
     let mut unfinished = Unfinished::begin((!options.dry_run).then_some(folder))?;
     let indexes = unfinished.earlier_indexes(&closings)?;

@@ -13,9 +13,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::charge::Charge;
 
-/// The format that is written, and the latest that is read. Version 2 adds the index, measures and
+/// The format of a folder that has never stopped a meter. Version 2 adds the index, measures and
 /// final periods.
 pub(crate) const VERSION: u32 = 2;
+/// The format from a folder's first stop on, and the latest that is read. The layout is unchanged,
+/// but a period may lack meters of earlier periods, which readers of version 2 do not expect.
+pub(crate) const VERSION_WITH_STOPS: u32 = 3;
 
 /// The tenants of a folder.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,6 +78,10 @@ impl Period {
         self.meters.iter().flat_map(|text| Charge::parse(text))
     }
 
+    pub(crate) fn bills(&self, charge: &str) -> bool {
+        self.meters.iter().any(|text| text == charge)
+    }
+
     /// The meters that the period bills, with any measure.
     pub(crate) fn meter_names(&self) -> BTreeSet<&str> {
         self.charges().map(|charge| charge.meter).collect()
@@ -100,7 +107,7 @@ pub struct Manifest {
     /// The folder's tenants.
     #[serde(flatten)]
     pub tenants: Tenants,
-    /// The meters whose unbilled usage causes no warning.
+    /// The meters whose unbilled usage causes no warning, including the stopped meters.
     #[serde(default)]
     pub ignored_meters: Vec<String>,
     /// The periods that end by this time are final after this closing.
@@ -171,7 +178,7 @@ impl Manifest {
             ));
         } else if sha256(text.replace(&checksum, "").as_bytes()) != checksum {
             return Err(changed(&"its checksum differs"));
-        } else if version > VERSION {
+        } else if version > VERSION_WITH_STOPS {
             return Err(format!(
                 "it has format {version}, which needs a later release"
             ));
@@ -230,9 +237,11 @@ pub(crate) mod tests {
         #[test]
         fn a_manifest_is_read_again_unless_a_byte_changes(
             name in "\\PC{1,9}", at: prop::sample::Index, flip in 1..=255_u8,
+            version in 1..=VERSION_WITH_STOPS,
         ) {
             let mut written = manifest("2025-05-01T00:00:00+02:00", "2025-06-01T00:00:00.250Z");
             (written.tenants, written.erased) = (Tenants::Tenant(name.clone()), vec![name]);
+            written.version = version;
             let mut bytes = written.encode();
             prop_assert_eq!(Manifest::decode(&bytes), Ok(written));
             *at.get_mut(&mut bytes) ^= flip;

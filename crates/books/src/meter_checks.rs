@@ -1,16 +1,17 @@
 //! Compares what a closing bills with the meters that its tenants have.
 //!
 //! Invariant: no usage of the new period goes unbilled without a warning, unless its meter is
-//! ignored. A mistyped name would stay in the folder for ever and bill nothing, so it is refused.
+//! ignored or stopped. A mistyped name would bill nothing, so it is refused.
 
 use std::collections::BTreeSet;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use headcount_model::{Aggregate, Decimal};
 
-use crate::charge::Measure;
+use crate::charge::{Charge, Measure};
 use crate::error::Error;
-use crate::manifest::{Manifest, Tenants};
+use crate::manifest::{Manifest, Period, Tenants};
+use crate::periods::Periods;
 use crate::service::{Names, PARALLEL_MAX, Question, Service};
 
 /// The maximum number of unbilled meters to check. Each costs a read of all tenants' totals.
@@ -43,13 +44,14 @@ fn unknown(names: &Names, meter: &str, dimension: Option<&str>) -> Option<String
 /// Checks the newly added charges and the `--by` dimensions. Returns the warnings.
 pub(crate) fn check_names(
     new: &Manifest,
-    previous: Option<&Manifest>,
+    periods: &Periods,
     names: &Names,
 ) -> Result<Vec<String>, Error> {
     let (period, mut warnings) = (&new.period, Vec::new());
-    let is_added =
-        |text| previous.is_none_or(|last| !last.period.meters.iter().any(|old| old == text));
-    for charge in period.charges().filter(|charge| is_added(charge.text)) {
+    for charge in period
+        .charges()
+        .filter(|charge| periods.last_billed(charge.text).is_none())
+    {
         let dimension = match charge.measure {
             Measure::Distinct(name) => Some(name),
             Measure::Sum | Measure::Max | Measure::Latest => None,
@@ -66,13 +68,6 @@ pub(crate) fn check_names(
                 )));
             }
             (None, _) => {}
-        }
-        if previous.is_some() {
-            warnings.push(format!(
-                "{:?} is billed from {} on. Its earlier usage stays unbilled, unless a second \
-                 folder closes that time",
-                charge.text, period.from
-            ));
         }
     }
     let sums = period
@@ -92,6 +87,37 @@ pub(crate) fn check_names(
         warnings.extend(unknown.map(|name| format!("no tenant has the {name}; check --by")));
     }
     Ok(warnings)
+}
+
+/// The warnings about charges that the new period adds or resumes.
+pub(crate) fn added(periods: &Periods) -> Vec<String> {
+    let newest = periods.newest();
+    let warning = |text: &String| {
+        let usage = match periods.last_billed(text).map_or(0, |last| last + 1) {
+            first_unbilled if first_unbilled == newest => return None,
+            0 => "earlier usage".to_owned(),
+            stop => format!("usage since the stop at {}", periods[stop].from),
+        };
+        Some(format!(
+            "{text:?} is billed from {} on. Its {usage} stays unbilled, unless a second folder \
+             closes that time",
+            periods[newest].from
+        ))
+    };
+    periods[newest].meters.iter().filter_map(warning).collect()
+}
+
+/// The warnings about charges that are billed although `--ignore-meter` names their meter.
+pub(crate) fn ignored_but_billed(new: &Period, ignored: &[String]) -> Vec<String> {
+    new.charges()
+        .filter(|charge| ignored.iter().any(|meter| meter == charge.meter))
+        .map(|Charge { text, .. }| {
+            format!(
+                "{text:?} is still billed, because --ignore-meter only silences a warning; to stop \
+                 billing it, use --stop-meter {text:?}"
+            )
+        })
+        .collect()
 }
 
 /// The warnings about meters that have usage in the new period, and are neither billed nor ignored.

@@ -3,6 +3,7 @@
 //! Invariant: two folders conflict only if they share a tenant, a charge and some time. A neighbour
 //! that cannot be read is skipped, since its own closings report that.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use crate::folder;
@@ -25,22 +26,24 @@ fn neighbours(folder: &Path) -> impl Iterator<Item = PathBuf> {
     )
 }
 
-/// The time span in which consecutive periods bill a charge.
-fn billed<'p>(periods: &'p [Period], charge: &String) -> Option<[&'p str; 2]> {
-    let first = periods
-        .iter()
-        .find(|period| period.meters.contains(charge))?;
-    Some([&first.from, &periods.last()?.to])
+/// The time spans in which consecutive periods bill a charge.
+fn billed<'p>(periods: &'p [Period], charge: &str) -> impl Iterator<Item = [&'p str; 2]> {
+    let ranges = periods.split(move |period| !period.bills(charge));
+    ranges.filter_map(|range| Some([&*range.first()?.from, &range.last()?.to]))
+}
+
+fn overlap<'p>(own: [&'p str; 2], other: [&'p str; 2]) -> Option<[&'p str; 2]> {
+    let from = std::cmp::max_by_key(own[0], other[0], |time| instant(time));
+    let to = std::cmp::min_by_key(own[1], other[1], |time| instant(time));
+    (instant(from) < instant(to)).then_some([from, to])
 }
 
 /// The first charge that both folders bill for the same time, and the span of the overlap.
 fn conflict<'p>(own: &'p [Period], other: &'p [Period]) -> Option<(&'p str, [&'p str; 2])> {
-    own.last()?.meters.iter().find_map(|charge| {
-        let ([own_from, own_to], [other_from, other_to]) =
-            (billed(own, charge)?, billed(other, charge)?);
-        let from = std::cmp::max_by_key(own_from, other_from, |time| instant(time));
-        let to = std::cmp::min_by_key(own_to, other_to, |time| instant(time));
-        (instant(from) < instant(to)).then_some((&**charge, [from, to]))
+    let charges: BTreeSet<_> = own.iter().flat_map(|period| &period.meters).collect();
+    charges.into_iter().find_map(|charge| {
+        let shared = |span| billed(other, charge).find_map(|theirs| overlap(span, theirs));
+        Some((&**charge, billed(own, charge).find_map(shared)?))
     })
 }
 

@@ -1,17 +1,32 @@
 //! The periods of a folder, numbered from 0. The last one is being closed.
 //!
-//! Invariant: a meter that one period bills is billed by all later periods, and final periods come
-//! first. So the open periods of a meter are one range.
+//! Invariant: final periods come first. A meter's digest covers only the periods that bill the
+//! meter, and skips the gaps in which the meter was stopped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Index, Range};
 
+use headcount_model::Digest;
+
 use crate::manifest::{Manifest, Period, instant};
+
+/// One of the reads that add up to a meter's digest.
+pub(crate) struct Term {
+    pub periods: Range<usize>,
+    is_gap: bool,
+}
+
+impl Term {
+    /// What the service's digest of these periods adds to the sum.
+    pub(crate) fn signed(&self, digest: Digest) -> Digest {
+        if self.is_gap { -digest } else { digest }
+    }
+}
 
 pub(crate) struct Periods {
     all: Vec<Period>,
-    /// For each meter, the first period that bills it with any measure.
-    starts: BTreeMap<String, usize>,
+    /// For each meter, the ranges of periods that bill it with any measure, in order.
+    billed: BTreeMap<String, Vec<Range<usize>>>,
     /// The periods that were not final before this closing.
     pub open: Range<usize>,
 }
@@ -33,20 +48,22 @@ impl Periods {
                 .chain([new])
                 .cloned(),
         );
-        let mut starts = BTreeMap::new();
-        for (number, period) in all.iter().enumerate().rev() {
-            starts.extend(
-                period
-                    .charges()
-                    .map(|charge| (charge.meter.to_owned(), number)),
-            );
+        let mut billed = BTreeMap::<_, Vec<Range<usize>>>::new();
+        for (number, period) in all.iter().enumerate() {
+            for meter in period.meter_names() {
+                let ranges = billed.entry(meter.to_owned()).or_default();
+                match ranges.last_mut() {
+                    Some(last) if last.end == number => last.end += 1,
+                    _ => ranges.push(number..number + 1),
+                }
+            }
         }
         let is_final =
             |period: &Period| closed.last().is_some_and(|last| last.is_final(&period.to));
         Self {
             open: all[..closed.len()].partition_point(is_final)..all.len(),
             all,
-            starts,
+            billed,
         }
     }
 
@@ -55,18 +72,51 @@ impl Periods {
         self.all.len() - 1
     }
 
+    /// The last period before the newest that bills a charge.
+    pub(crate) fn last_billed(&self, charge: &str) -> Option<usize> {
+        (0..self.newest()).rfind(|number| self.all[*number].bills(charge))
+    }
+
     pub(crate) fn open(&self) -> &[Period] {
         &self.all[self.open.clone()]
     }
 
-    /// Each meter that is billed within `periods`, with the subrange in which it is billed.
+    /// The meters that any period bills.
+    pub(crate) fn meters(&self) -> impl Iterator<Item = &str> {
+        self.billed.keys().map(String::as_str)
+    }
+
+    /// The reads for a meter's digest within `periods`: one from its first to its last billed
+    /// period, minus one for each gap. There are none if no period bills the meter.
+    ///
+    /// Adding up the billed ranges instead would count a reading twice if it crossed a gap between
+    /// two reads. Here a race yields a digest that matches no books, so the tenant is read again.
+    pub(crate) fn terms(&self, meter: &str, periods: &Range<usize>) -> Vec<Term> {
+        let billed: Vec<_> = (self.billed.get(meter).into_iter().flatten())
+            .map(|range| range.start.max(periods.start)..range.end.min(periods.end))
+            .filter(|range| !range.is_empty())
+            .collect();
+        let whole = billed.first().zip(billed.last()).map(|(first, last)| Term {
+            periods: first.start..last.end,
+            is_gap: false,
+        });
+        let gaps = billed.windows(2).map(|pair| Term {
+            periods: pair[0].end..pair[1].start,
+            is_gap: true,
+        });
+        whole.into_iter().chain(gaps).collect()
+    }
+
+    /// Each meter that is billed within `periods`, with the range from its first to its last billed
+    /// period there.
     pub(crate) fn meters_in(
         &self,
         periods: Range<usize>,
     ) -> impl Iterator<Item = (&str, Range<usize>)> {
-        let each = self.starts.iter();
-        each.map(move |(meter, start)| (&**meter, periods.start.max(*start)..periods.end))
-            .filter(|(_, billed)| !billed.is_empty())
+        self.meters().filter_map(move |meter| {
+            let whole = self.terms(meter, &periods).into_iter().next()?;
+            Some((meter, whole.periods))
+        })
     }
 
     /// The start and end of a range of periods.

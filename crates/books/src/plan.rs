@@ -9,9 +9,9 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use crate::charge::Charge;
-use crate::manifest::{Manifest, Period, Tenants, VERSION, instant};
+use crate::manifest::{Manifest, Period, Tenants, VERSION, VERSION_WITH_STOPS, instant};
 
-/// The maximum number of meters in a folder, which is the limit of a list request.
+/// The maximum number of meters in a period, which is the limit of a list request.
 const METERS_MAX: usize = 256;
 /// Before and after every boundary, in every zone.
 const ALL_TIME: [&str; 2] = ["1969-01-01", "9999-01-01"];
@@ -29,6 +29,8 @@ pub struct Request {
     pub tenants: Option<Tenants>,
     /// [Charges](Charge) to bill in addition to the previous closing's.
     pub meters: Vec<String>,
+    /// Charges that end with the previous period, or have ended before.
+    pub stopped_meters: Vec<String>,
     /// The dimensions to group by.
     pub by: Option<Vec<String>>,
     /// Further meters whose unbilled usage causes no warning.
@@ -66,6 +68,15 @@ fn deduplicated(names: impl IntoIterator<Item = String>) -> Vec<String> {
     all
 }
 
+/// The oldest format that can hold the folder, so that earlier releases can read it if possible.
+fn version(previous: Option<&Manifest>, new: &Period) -> u32 {
+    match previous {
+        Some(last) if last.period.meters.iter().any(|text| !new.bills(text)) => VERSION_WITH_STOPS,
+        Some(last) => last.version.max(VERSION),
+        None => VERSION,
+    }
+}
+
 impl Request {
     /// Returns the folder's zone and tenants. Flags cannot change them after the first closing.
     fn fixed(&self, first: Option<&Manifest>) -> Result<(TimeZone, Tenants), String> {
@@ -93,6 +104,7 @@ impl Request {
     /// Plans the run, given the existing closings and the current time.
     pub(crate) fn plan(&self, closings: &[&Manifest], now: Timestamp) -> Result<Plan, String> {
         let (zone, tenants) = self.fixed(closings.first().copied())?;
+        self.check_stops(closings)?;
         let to = boundary(None, Some(&self.to), &zone)?;
         let given = self.from.as_deref();
         let given = given
@@ -130,7 +142,7 @@ impl Request {
         }
         let period = self.period(from, to, last)?;
         Ok(Plan::New(Box::new(Manifest {
-            version: VERSION,
+            version: version(previous.copied(), &period),
             ignored_meters: self.ignored(previous.copied(), &period),
             final_before: final_before.or_else(|| previous?.final_before.clone()),
             period,
@@ -143,6 +155,25 @@ impl Request {
             files: Default::default(),
             previous: None,
         })))
+    }
+
+    fn check_stops(&self, closings: &[&Manifest]) -> Result<(), String> {
+        for text in &self.stopped_meters {
+            if self.meters.contains(text) {
+                return Err(format!(
+                    "--meter and --stop-meter both name {text:?}; omit one of them"
+                ));
+            } else if !closings.iter().any(|closing| closing.period.bills(text)) {
+                let billed = closings.last().map_or("nothing yet".to_owned(), |last| {
+                    let quoted = last.period.meters.iter().map(|text| format!("{text:?}"));
+                    quoted.collect::<Vec<_>>().join(", ")
+                });
+                return Err(format!(
+                    "--stop-meter {text:?} was never billed in this folder, which bills {billed}"
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// The boundary of `--final-before`, unless its periods are final already.
@@ -176,15 +207,15 @@ impl Request {
             .then_some(date))
     }
 
+    /// The meters that were ever ignored or billed, except those that `period` bills.
     fn ignored(&self, previous: Option<&Manifest>, period: &Period) -> Vec<String> {
-        let (kept, billed) = (
-            previous.iter().flat_map(|last| &last.ignored_meters),
-            period.meter_names(),
-        );
+        let kept = previous.iter().flat_map(|last| &last.ignored_meters);
+        let named = kept.chain(&self.ignored_meters).map(String::as_str);
+        let all = named.chain(previous.iter().flat_map(|last| last.period.meter_names()));
+        let billed = period.meter_names();
         deduplicated(
-            kept.chain(&self.ignored_meters)
-                .filter(|meter| !billed.contains(meter.as_str()))
-                .cloned(),
+            all.filter(|meter| !billed.contains(meter))
+                .map(str::to_owned),
         )
     }
 
@@ -193,10 +224,16 @@ impl Request {
             Charge::parse(text).map_err(|why| format!("--meter {text:?}: {why}"))?;
         }
         let kept = last.iter().flat_map(|period| &period.meters);
+        let kept = kept.filter(|text| !self.stopped_meters.contains(text));
         let meters = deduplicated(kept.chain(&self.meters).cloned());
         let by = self.by.as_ref().or(last.map(|period| &period.by));
         let by = deduplicated(by.into_iter().flatten().cloned());
         match (meters.len(), by.len()) {
+            (0, _) if last.is_some() => {
+                let why = "--stop-meter cannot stop the folder's last meter; add another with \
+                           --meter, or stop closing this folder";
+                Err(why.to_owned())
+            }
             (0, _) => Err("the first closing of a folder needs --meter".to_owned()),
             (1..=METERS_MAX, ..=DIMENSIONS_MAX) => Ok(Period {
                 from,
@@ -210,12 +247,13 @@ impl Request {
         }
     }
 
-    /// Whether the flags ask for meters or groups that a closing does not have.
+    /// Whether the flags ask for meters, stops or groups that a closing does not have.
     pub(crate) fn asks_beyond(&self, closed: &Manifest) -> bool {
         let (by, period) = (self.by.clone().map(deduplicated), &closed.period);
         self.meters
             .iter()
             .any(|meter| !period.meters.contains(meter))
+            || self.stopped_meters.iter().any(|text| period.bills(text))
             || by.is_some_and(|by| by != period.by)
             || self.ignored(Some(closed), period) != closed.ignored_meters
     }

@@ -1,10 +1,10 @@
 //! Compares the service's digests with the books, to find the tenants that have changed.
 //!
 //! Invariant: each meter costs at most two reads of all tenants' totals, however many periods are
-//! open.
+//! open, and one more for each gap in which the meter was stopped.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -20,7 +20,7 @@ use crate::service::{PARALLEL_MAX, Question, Service, is_unsupported};
 /// The service's digests for one tenant.
 #[derive(Default)]
 pub(crate) struct Found {
-    /// The digests of all open periods. Each is read at a single point in time, so matching books
+    /// The digests of all open periods. Each stands for a single point in time, so matching books
     /// contain no reading twice, even if the reading has moved between periods meanwhile.
     pub open: Digests,
     /// The digests of the new period, read separately. Only used to choose the periods to list.
@@ -66,16 +66,16 @@ impl Survey {
             measure,
             tenants: BTreeMap::new(),
         });
-        let newest = periods.newest();
-        let reads = periods
-            .meters_in(periods.open.clone())
-            .flat_map(|(meter, open)| {
-                BTreeSet::from([open.start, newest])
-                    .into_iter()
-                    .map(move |first| (meter, first, open.start))
-            });
-        let reads = stream::iter(reads).map(|(meter, first, first_open)| {
-            let (survey, span) = (&survey, periods.span(&(first..newest + 1)));
+        let newest = &(periods.newest()..periods.open.end);
+        let reads = periods.meters().flat_map(|meter| {
+            let open = periods.terms(meter, &periods.open);
+            let mut extra = periods.terms(meter, newest);
+            extra.retain(|_| open.iter().all(|term| term.periods != *newest));
+            let open = open.into_iter().map(move |term| (meter, term, true));
+            open.chain(extra.into_iter().map(move |term| (meter, term, false)))
+        });
+        let reads = stream::iter(reads).map(|(meter, term, adds_to_open)| {
+            let (survey, span) = (&survey, periods.span(&term.periods));
             service.totals(
                 tenants,
                 Question {
@@ -86,10 +86,10 @@ impl Survey {
                 move |tenant, total| {
                     let mut survey = survey.borrow_mut();
                     let found = survey.tenants.entry(tenant).or_default();
-                    if first == first_open {
-                        found.open.add(meter, total.into());
+                    if adds_to_open {
+                        found.open.add(meter, term.signed(total.into()));
                     }
-                    if first == newest {
+                    if term.periods == *newest {
                         found.newest.add(meter, total.into());
                     }
                 },

@@ -218,15 +218,16 @@ impl Tenant<'_> {
             Tenants::Tenant(self.name.to_owned()),
             Digest::default(),
         );
-        let question = Question {
-            meter,
-            measure: run.measure,
-            span: run.periods.span(periods),
-        };
-        run.runtime.block_on(
-            run.service
-                .totals(&tenant, question, |_, total| digest = total.into()),
-        )?;
+        for term in run.periods.terms(meter, periods) {
+            let question = Question {
+                meter,
+                measure: run.measure,
+                span: run.periods.span(&term.periods),
+            };
+            let add = |_, total| digest += term.signed(Digest::from(total));
+            run.runtime
+                .block_on(run.service.totals(&tenant, question, add))?;
+        }
         Ok(digest)
     }
 

@@ -33,8 +33,12 @@ pub struct CloseArgs {
     /// distinct values of the dimension user. Repeatable.
     #[arg(long = "meter", value_name = "NAME", value_parser = charge)]
     pub meters: Vec<String>,
+    /// Meter to stop billing from this period on, spelled as it is billed, such as seats:latest.
+    /// Its earlier periods are still adjusted, and a later --meter resumes it. Repeatable.
+    #[arg(long = "stop-meter", value_name = "TEXT")]
+    pub stopped_meters: Vec<String>,
     /// Do not warn that this meter has unbilled usage, in this or later closings. Repeatable.
-    #[arg(long = "ignore-meter", value_name = "NAME", value_parser = name)]
+    #[arg(long = "ignore-meter", value_name = "NAME", value_parser = ignored_meter)]
     pub ignored_meters: Vec<String>,
     /// After this closing, stop adjusting the periods that end on or before DATE. DATE must be the
     /// end of this or an earlier closing. This cannot be undone.
@@ -83,6 +87,13 @@ fn charge(text: &str) -> Result<String, String> {
     Charge::parse(text).map(|_| text.to_owned())
 }
 
+fn ignored_meter(text: &str) -> Result<String, String> {
+    name(text).map_err(|why| match Charge::parse(text) {
+        Ok(_) => "name the meter without a measure; to stop billing it, use --stop-meter".into(),
+        Err(_) => why,
+    })
+}
+
 fn name_or_none(text: &str) -> Result<String, String> {
     match text {
         "" => Ok(String::new()),
@@ -114,6 +125,7 @@ impl CloseArgs {
                 tz: self.tz.clone(),
                 tenants: (one.map(Tenants::Tenant)).or(self.prefix.clone().map(Tenants::Prefix)),
                 meters: self.meters.clone(),
+                stopped_meters: self.stopped_meters.clone(),
                 by: self.by.as_ref().map(named),
                 ignored_meters: self.ignored_meters.clone(),
                 final_before: self.final_before.clone(),

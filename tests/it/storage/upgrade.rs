@@ -426,7 +426,7 @@ async fn assert_books_are_continued(release: &str) {
             .filter(|row| row["warning"].is_null());
         Vec::from_iter(rows.filter(|row| row["meter"] == "cost" || row["tenant"] != "acme"))
     };
-    let billed = close("2025-05-04")
+    let billed = close("2025-05-04 --stop-meter cost")
         .into_iter()
         .map(|row| row["value"].clone());
     let mut billed = Vec::from_iter(billed);
@@ -434,5 +434,5 @@ async fn assert_books_are_continued(release: &str) {
     assert_eq!(billed, ["-1.25", "-10", "15", "2.5"]);
     assert_eq!(close("2025-05-05"), [""; 0]);
     // Compares the stored entries and measures too, and not only the digests.
-    assert_eq!(close("2025-05-06 --recheck"), [""; 0]);
+    assert_eq!(close("2025-05-06 --recheck --meter cost"), [""; 0]);
 }

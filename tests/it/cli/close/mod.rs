@@ -8,6 +8,7 @@ mod model;
 mod requests;
 mod routes;
 mod safeguards;
+mod stops;
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -159,7 +159,35 @@ impl Period {
     }
 }
 
-async fn close_months(node: &Node, seed: u64) {
+/// Stops the charges with a random prefix, and adds or resumes others. Returns the flags.
+fn change_charges(charges: &mut BTreeSet<&'static str>, dice: &mut Dice) -> String {
+    let prefix = dice.of(&["cost", "cost:", "ms", "none"]);
+    let (of_cost, of_ms) = CHARGES.split_at(4);
+    let mut added = vec![dice.of(of_cost), dice.of(of_ms)];
+    added.retain(|charge| !charge.starts_with(prefix));
+    let mut flags = format!(" --meter {}", added.join(" --meter "));
+    for charge in charges.clone() {
+        if charge.starts_with(prefix) {
+            flags += &format!(" --stop-meter {charge}");
+            charges.remove(charge);
+        }
+    }
+    charges.extend(added);
+    flags
+}
+
+/// Whether a meter is stopped and resumed within these periods.
+fn has_gap(periods: &[Period]) -> bool {
+    ["cost", "ms"].into_iter().any(|meter| {
+        let ranges =
+            periods.split(|period| !period.charges.iter().any(|text| text.starts_with(meter)));
+        ranges.filter(|range| !range.is_empty()).count() > 1
+    })
+}
+
+/// Returns the number of closings whose open periods had a gap.
+async fn close_months(node: &Node, seed: u64) -> usize {
+    let mut with_gaps = 0;
     let (mut dice, books, tenant) = (Dice::seeded(seed), Books::new(), &format!("t{seed}"));
     let (mut service, mut periods) = (Service::default(), Vec::new());
     let (mut charges, mut first_open, mut entries) = (BTreeSet::new(), 0, Vec::new());
@@ -168,16 +196,14 @@ async fn close_months(node: &Node, seed: u64) {
         let (from, to, by) = (time(month, 1), time(month + 1, 1), dice.of(&["", "model"]));
         let mut flags = format!("--json --tenant {tenant} --from {from} --to {to} --by={by}");
         flags += dice.of(&["", "", "", " --recheck"]);
-        for charge in [dice.of(&CHARGES), dice.of(&CHARGES)] {
-            flags += &format!(" --meter {charge}");
-            charges.insert(charge);
-        }
+        flags += &change_charges(&mut charges, &mut dice);
         periods.push(Period {
             month,
             charges: charges.clone(),
             is_grouped: !by.is_empty(),
             ..Period::default()
         });
+        with_gaps += usize::from(has_gap(&periods[first_open..]));
         let open = periods[first_open..].iter_mut();
         let expected = Vec::from_iter(open.flat_map(|open| open.close(&service, tenant, month)));
         if dice.below(3) == 0 {
@@ -185,8 +211,12 @@ async fn close_months(node: &Node, seed: u64) {
             flags += &format!(" --final-before {}", time(FIRST_MONTH + count, 1));
             first_open = first_open.max(count as usize);
         }
-        let printed = books.close(node.url(), &flags).stdout;
-        let rows = Vec::from_iter(printed.lines().map(parsed));
+        let ran = books.close(node.url(), &flags);
+        assert!(
+            !ran.stderr.contains("still changing"),
+            "seed {seed}: {flags}"
+        );
+        let rows = Vec::from_iter(ran.stdout.lines().map(parsed));
         assert_eq!(rows, expected, "seed {seed}: {flags}");
 
         let closings = books.closings();
@@ -198,13 +228,16 @@ async fn close_months(node: &Node, seed: u64) {
             let _ = std::fs::remove_file(closing.join("entries.ndjson.gz"));
         }
     }
+    with_gaps
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn closings_add_up_to_what_counts_whatever_changes_between_them() {
     let node = Node::start(&["--partitions", "2"]);
     let is_long = std::env::var_os("HEADCOUNT_TEST_LONG").is_some();
-    for seed in 0..if is_long { 100 } else { 6 } {
-        close_months(&node, seed).await;
+    let mut with_gaps = 0;
+    for seed in 0..if is_long { 100 } else { 8 } {
+        with_gaps += close_months(&node, seed).await;
     }
+    assert!(with_gaps >= 5, "only {with_gaps} closings had a gap");
 }
