@@ -6,8 +6,8 @@
 use std::cmp::Reverse;
 use std::collections::HashSet;
 
-use headcount_client::ReadingLookup;
-use headcount_model::{ItemHash, Version};
+use headcount_client::{MeterValue, ReadingLookup};
+use headcount_model::{Decimal, ItemHash, Version};
 
 use crate::diff::{Change, Doubt, rank};
 use crate::entries::{Line, time_ms};
@@ -21,13 +21,30 @@ pub(crate) fn id_to_look_up(change: &Change) -> Option<&str> {
         .filter(|_| change.effect.doubt == Some(Doubt::Gone))
 }
 
-/// Whether each meter of a billed version now has a version of equal or better rank.
-fn has_successor(billed: &Version, found: &ReadingLookup) -> bool {
-    billed.meters().all(|meter| {
-        let now = found.meters.get(meter);
-        let now = now.and_then(|now| Some((Reverse(now.revision), time_ms(&now.time).ok()?)));
-        now.is_some_and(|now| now <= rank(billed))
+/// Whether a billed version that the list lacked counts again in any meter. The version was then
+/// posted again after the list was read.
+pub(crate) fn is_back(billed: &Version, found: &ReadingLookup) -> bool {
+    let parts = billed.parts();
+    parts.values().any(|(meter, value)| {
+        found.meters.get(meter).is_some_and(|now| {
+            let dimensions = now.dimensions.iter().map(|(name, text)| (&**name, &**text));
+            rank_of(now) == Some(rank(billed))
+                && Decimal::value(&now.value).ok() == Some(value)
+                && dimensions.eq(parts.dimensions())
+        })
     })
+}
+
+fn rank_of(found: &MeterValue) -> Option<(Reverse<u64>, u64)> {
+    Some((Reverse(found.revision), time_ms(&found.time).ok()?))
+}
+
+/// Whether each meter of a billed version now has a different version of equal or better rank.
+fn has_successor(billed: &Version, found: &ReadingLookup) -> bool {
+    let mut ranks = billed
+        .meters()
+        .map(|meter| found.meters.get(meter).and_then(rank_of));
+    ranks.all(|now| now.is_some_and(|now| now <= rank(billed))) && !is_back(billed, found)
 }
 
 /// Converts a change to a line, and returns the loss that it reveals, if any. `found` is the result

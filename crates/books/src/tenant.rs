@@ -21,7 +21,7 @@ use crate::entries::{self, Line};
 use crate::error::{At, Error, LOSSES_MAX};
 use crate::folder::{Closing, ENTRIES};
 use crate::index::Digests;
-use crate::losses::{id_to_look_up, judge, remedy};
+use crate::losses::{id_to_look_up, is_back, judge, remedy};
 use crate::manifest::Tenants;
 use crate::periods::Periods;
 use crate::search::changed_periods;
@@ -93,6 +93,11 @@ struct Losses {
     has_any: bool,
     /// Empty if `--refund-missing` accepts the losses.
     remedies: Vec<String>,
+    /// Whether a reading that the list lacked has been posted again since.
+    is_outdated: bool,
+    /// Whether a lookup found a version of an unlisted reading. That version may be newer than the
+    /// list, and than the digests that were read before the list.
+    has_unlisted_versions: bool,
 }
 
 /// The digests of each period.
@@ -118,7 +123,13 @@ impl Tenant<'_> {
             let mut diff = Diff::new(&self.run.scratch, SORT_BYTES_MAX);
             self.read_books(&listed, &mut diff)?;
             let pages = self.read_lists(&listed, &mut diff)?;
-            let (draft, has_losses) = self.draft(&listed, diff)?;
+            let (draft, losses) = self.draft(&listed, diff)?;
+            if losses.is_outdated && attempt < ATTEMPTS_MAX {
+                attempt += 1;
+                continue;
+            } else if !losses.remedies.is_empty() {
+                return Ok(Outcome::Lost(losses.remedies));
+            }
             let (mut by_period, mut kept) = (self.booked(), self.task.balance.digests.clone());
             for record in &draft.records {
                 by_period
@@ -128,7 +139,7 @@ impl Tenant<'_> {
                 kept.add_all(&record.digests);
             }
             let is_busy = if self.has_digests() {
-                if kept != expected {
+                if kept != expected || losses.has_unlisted_versions {
                     expected = self.read_digests(open.clone())?;
                 }
                 kept != expected
@@ -141,7 +152,7 @@ impl Tenant<'_> {
                 return Ok(Outcome::Drafted {
                     draft,
                     is_busy,
-                    has_losses,
+                    has_losses: losses.has_any,
                     has_unbilled,
                 });
             } else if listed.len() < open.len() {
@@ -310,8 +321,8 @@ impl Tenant<'_> {
             .ok_or(Halt::Ended(Outcome::Stopped))
     }
 
-    /// Returns the draft, and whether it accepts losses.
-    fn draft(&self, listed: &BTreeSet<usize>, diff: Diff<'_>) -> Result<(Draft, bool), Halt> {
+    /// Returns the draft, which is incomplete if the losses have remedies.
+    fn draft(&self, listed: &BTreeSet<usize>, diff: Diff<'_>) -> Result<(Draft, Losses), Halt> {
         let Run {
             periods, scratch, ..
         } = self.run;
@@ -326,6 +337,9 @@ impl Tenant<'_> {
             let tallied = within.map(|change| change.inspect(|change| tally.add(change)));
             let mut lines = draft.period(self.name, periods.newest(), number);
             self.write_lines(matched_by_content(tallied), &mut lines, &mut losses)?;
+            if losses.remedies.len() >= LOSSES_MAX {
+                return Ok((draft, losses));
+            }
             lines
                 .finish(
                     tally,
@@ -336,13 +350,11 @@ impl Tenant<'_> {
         if changes.next().is_some() {
             let why = "a listed reading is outside its period".to_owned();
             return Err(Error::Service(ClientError::Unexpected(why)).into());
-        } else if !losses.remedies.is_empty() {
-            return Err(Halt::Ended(Outcome::Lost(losses.remedies)));
         }
-        Ok((draft, losses.has_any))
+        Ok((draft, losses))
     }
 
-    /// Writes a line for each change, and records any losses.
+    /// Writes a line for each change, and records any losses. Stops after too many losses.
     fn write_lines(
         &self,
         mut changes: impl Iterator<Item = io::Result<Change>>,
@@ -355,7 +367,7 @@ impl Tenant<'_> {
             let batch: io::Result<Vec<_>> = changes.by_ref().take(BATCH_CHANGES_MAX).collect();
             let batch = batch.at(&run.scratch)?;
             if batch.is_empty() {
-                return Ok(());
+                break;
             }
             let ids = Vec::from_iter(batch.iter().filter_map(id_to_look_up));
             let lookups = run.runtime.block_on(run.service.look_up(self.name, &ids))?;
@@ -365,6 +377,10 @@ impl Tenant<'_> {
             let mut lookups = lookups.iter();
             for change in batch {
                 let found = id_to_look_up(&change).and_then(|_| lookups.next());
+                if let Some(found) = found {
+                    losses.is_outdated |= is_back(&change.version, found);
+                    losses.has_unlisted_versions |= !found.meters.is_empty();
+                }
                 let (line, loss) = judge(change, found, &self.account.voided);
                 losses.has_any |= loss.is_some();
                 let refused = loss.filter(|_| !run.refund_missing);
@@ -374,8 +390,6 @@ impl Tenant<'_> {
                 lines.add(&line, loss).at(&run.scratch)?;
             }
         }
-        Err(Halt::Ended(Outcome::Lost(std::mem::take(
-            &mut losses.remedies,
-        ))))
+        Ok(())
     }
 }

@@ -6,7 +6,7 @@ use std::fs;
 
 use serde_json::json;
 
-use super::{Books, MAY, Node, assert_warns, at, items, output, post, reading};
+use super::{Books, MAY, Node, assert_warns, at, exchange, items, output, post, reading, server};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_meter_with_usage_is_billed_ignored_or_named() {
@@ -127,6 +127,33 @@ async fn a_loss_stops_a_closing_unless_its_period_was_final_before() {
     books.close(empty.url(), "--to 2025-08-01 --recheck --refund-missing");
     assert_eq!(books.csv()[1..], ["a,cost,06-01,07-01,-5,-1,true,0"]);
     assert_eq!(books.entries()[2]["missing"], true);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_reading_that_arrives_between_list_and_lookup_is_not_refunded() {
+    let (live, restored) = (Node::start(&[]), Node::start(&[]));
+    for (tenant, cost, revision, flags, rows) in [
+        ("retry", 9, 0, "", ""),
+        ("forced", 9, 0, " --refund-missing", ""),
+        ("tie", 7, 0, "", "tie,cost,05-01,06-01,-2,0,true,7"),
+        ("newer", 3, 1, "", "newer,cost,05-01,06-01,-6,0,true,3"),
+    ] {
+        let (books, url) = (Books::new(), restored.url().to_owned());
+        post(&live, "/readings", reading(tenant, 1, "05-10", 9, 0)).await;
+        books.close(live.url(), &format!("{MAY} --tenant {tenant}"));
+        let proxy = server(move |(line, _), _| {
+            let response = exchange(&url, line, "");
+            if line.contains("/readings?") {
+                let again = reading(tenant, 1, "05-10", cost, revision).to_string();
+                exchange(&url, "POST /readings HTTP/1.1", &again);
+            }
+            response
+        });
+        let june = books.close(&proxy.url, &format!("--to 2025-07-01{flags}"));
+        assert_eq!((&*books.csv()[1..].concat(), &*june.stderr), (rows, ""));
+        books.close(restored.url(), "--to 2025-08-01");
+        assert_eq!(books.csv().len(), 1, "{tenant}");
+    }
 }
 
 #[test]
