@@ -133,7 +133,7 @@ async fn survey(
     let survey = Survey::read(service, &new.tenants, periods).await?;
     let names = service.names(&new.tenants, survey.tenants.keys()).await?;
     let warnings = [
-        meter_checks::check_names(new, periods, &names)?,
+        meter_checks::check_names(service, &new.tenants, periods, &names).await?,
         meter_checks::added(periods),
         meter_checks::ignored_but_billed(&new.period, &options.request.ignored_meters),
         meter_checks::unbilled(service, new, &names).await?,

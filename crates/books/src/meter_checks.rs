@@ -3,8 +3,6 @@
 //! Invariant: no usage of the new period goes unbilled without a warning, unless its meter is
 //! ignored or stopped. A mistyped name would bill nothing, so it is refused.
 
-use std::collections::BTreeSet;
-
 use futures_util::{StreamExt, TryStreamExt, stream};
 use headcount_model::{Aggregate, Decimal};
 
@@ -16,6 +14,7 @@ use crate::service::{Names, PARALLEL_MAX, Question, Service};
 
 /// The maximum number of unbilled meters to check. Each costs a read of all tenants' totals.
 const UNBILLED_MAX: usize = 1_000;
+const METER_FLAG: &str = "--meter";
 
 fn nearest<'n>(name: &str, known: impl Iterator<Item = &'n String>) -> String {
     let distance =
@@ -27,7 +26,11 @@ fn nearest<'n>(name: &str, known: impl Iterator<Item = &'n String>) -> String {
 }
 
 /// Describes the meter or dimension if no tenant has it, and suggests the nearest name.
-fn unknown(names: &Names, meter: &str, dimension: Option<&str>) -> Option<String> {
+fn unknown(names: &Names, named: &Named<'_>) -> Option<String> {
+    if names.is_truncated {
+        return None;
+    }
+    let (meter, dimension) = (named.meter, named.dimension);
     let Some(dimensions) = names.meters.get(meter) else {
         return Some(format!(
             "meter {meter:?}{}",
@@ -41,52 +44,73 @@ fn unknown(names: &Names, meter: &str, dimension: Option<&str>) -> Option<String
     ))
 }
 
-/// Checks the newly added charges and the `--by` dimensions. Returns the warnings.
-pub(crate) fn check_names(
-    new: &Manifest,
+/// A meter or dimension that a flag names.
+struct Named<'a> {
+    flag: &'static str,
+    meter: &'a str,
+    dimension: Option<&'a str>,
+}
+
+/// The names in the newly added charges and in `--by`.
+fn named<'a>(periods: &'a Periods, names: &Names) -> Vec<Named<'a>> {
+    let (period, mut all) = (&periods[periods.newest()], Vec::new());
+    for Charge {
+        text,
+        meter,
+        measure,
+    } in period.charges()
+    {
+        let mut add = |flag, dimension| {
+            all.push(Named {
+                flag,
+                meter,
+                dimension,
+            })
+        };
+        match measure {
+            _ if periods.last_billed(text).is_some() => {}
+            Measure::Distinct(name) => add(METER_FLAG, Some(name)),
+            Measure::Sum | Measure::Max | Measure::Latest => add(METER_FLAG, None),
+        }
+        let has_dimensions = names
+            .meters
+            .get(meter)
+            .is_some_and(|known| !known.is_empty());
+        if measure == Measure::Sum && has_dimensions {
+            period.by.iter().for_each(|name| add("--by", Some(name)));
+        }
+    }
+    all
+}
+
+/// Looks for mistyped names in the newly added charges and in `--by`. Returns the warnings.
+pub(crate) async fn check_names(
+    service: &Service,
+    tenants: &Tenants,
     periods: &Periods,
     names: &Names,
 ) -> Result<Vec<String>, Error> {
-    let (period, mut warnings) = (&new.period, Vec::new());
-    for charge in period
-        .charges()
-        .filter(|charge| periods.last_billed(charge.text).is_none())
-    {
-        let dimension = match charge.measure {
-            Measure::Distinct(name) => Some(name),
-            Measure::Sum | Measure::Max | Measure::Latest => None,
-        };
-        let name = unknown(names, charge.meter, dimension).filter(|_| !names.is_truncated);
-        match (name, &new.tenants) {
-            // Only a warning, because a new customer may have no usage yet.
-            (Some(name), Tenants::Tenant(_)) => {
-                warnings.push(format!("the tenant has no {name}; check --meter"));
-            }
-            (Some(name), Tenants::Prefix(_)) => {
-                return Err(Error::Flags(format!(
-                    "no tenant has the {name}; check --meter and --url"
-                )));
-            }
-            (None, _) => {}
-        }
+    let mut suspects = named(periods, names);
+    suspects.retain(|named| unknown(names, named).is_some());
+    let mut of_all_tenants = None;
+    if matches!(tenants, Tenants::Tenant(_)) && !suspects.is_empty() {
+        // A name that another tenant has is no typo. If this read fails, the warning stays.
+        let all = Tenants::Prefix(String::new());
+        let read = service.names(&all, std::iter::empty()).await;
+        of_all_tenants = read.ok().filter(|names| !names.lacks_unbilled_tenants);
     }
-    let sums = period
-        .charges()
-        .filter(|charge| charge.measure == Measure::Sum);
-    let has_dimensions = |meter| {
-        names
-            .meters
-            .get(meter)
-            .is_some_and(|known: &BTreeSet<_>| !known.is_empty())
+    let verdict = |named: &Named<'_>| {
+        let name = unknown(of_all_tenants.as_ref().unwrap_or(names), named)?;
+        Some(match (tenants, named.flag) {
+            // Only a warning, because the key may hide the other tenants.
+            (Tenants::Tenant(_), flag) => Ok(format!("the tenant has no {name}; check {flag}")),
+            (Tenants::Prefix(_), METER_FLAG) => Err(Error::Flags(format!(
+                "no tenant has the {name}; check --meter and --url"
+            ))),
+            (Tenants::Prefix(_), flag) => Ok(format!("no tenant has the {name}; check {flag}")),
+        })
     };
-    for sum in sums.filter(|sum| has_dimensions(sum.meter) && !names.is_truncated) {
-        let unknown = period
-            .by
-            .iter()
-            .filter_map(|name| unknown(names, sum.meter, Some(name)));
-        warnings.extend(unknown.map(|name| format!("no tenant has the {name}; check --by")));
-    }
-    Ok(warnings)
+    suspects.iter().filter_map(verdict).collect()
 }
 
 /// The warnings about charges that the new period adds or resumes.

@@ -39,6 +39,26 @@ async fn among_many_periods_only_the_changed_one_is_listed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn other_tenants_are_consulted_before_a_name_is_called_a_typo() {
+    let node = Node::start(&[]);
+    let mut other = reading("b", 1, "05-10", 5, 0);
+    (other["values"]["seats"], other["dimensions"]["region"]) = (json!(1), json!("eu"));
+    post(
+        &node,
+        "/readings",
+        json!([reading("a", 1, "05-10", 5, 0), other]),
+    )
+    .await;
+    let first = format!("{MAY} --tenant a");
+    let close = |flags| Books::new().close(node.url(), &format!("{first} {flags}"));
+    assert_eq!(close("--meter seats:latest --by region").stderr, "");
+    assert_warns(&close("--meter saets"), "is \"seats\"); check --meter");
+    assert_warns(&close("--by regoin"), "is \"region\"); check --by");
+    let sent = requests(&node, &Books::new(), &first);
+    assert!(!sent.concat().contains(" /meters?"), "{sent:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn many_voids_take_few_requests() {
     let (node, books) = (Node::start(&["--partitions", "2"]), Books::new());
     let all = (0..1_101).map(|id| reading("a", id, "05-10", 1, 0));
