@@ -12,66 +12,83 @@ use crate::node::{Node, items, run};
 use headcount_runtime::clock::now_ms;
 use headcount_testkit::docs;
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_lost_machine_is_restored_from_restic_with_its_keys() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let root = dir.path().display().to_string();
-    let data_dir = format!("{root}/machine/data");
-    let add_key = [
-        "key",
-        "add",
-        "all",
-        "--scope=admin",
-        "--data-dir",
-        &data_dir,
-    ];
-    let key = run(&add_key).stdout;
-    fs::write(dir.path().join("password"), "sesame").expect("written");
-    let [settings, copy, restore] = &docs::blocks("## A copy somewhere else", "sh")[..] else {
-        panic!("another recipe");
-    };
-    let follow = |block: &str, url: &str| {
-        let settings = settings.replace("restic init", "restic cat config >&2 || restic init");
-        let script = format!("{settings}{block}")
-            .replace("sftp:vault:/srv/headcount", &format!("{root}/vault"))
-            .replace(
-                "/etc/headcount/restic-password",
-                &format!("{root}/password"),
-            )
-            .replace("/restored", &format!("{root}/restored"))
-            .replace("/backups/", &format!("{root}/machine/backups/"))
-            .replace("/var/lib/headcount/data", &data_dir);
-        let own = format!("RESTIC_CACHE_DIR={root}/cache HEADCOUNT_URL={url}");
-        let script = format!("export {own} HEADCOUNT_KEY={key}\n{script}");
-        docs::try_run(&script).unwrap_or_else(|told| panic!("{script}\n{told}"))
-    };
-    let node = Node::start_in(Path::new(&data_dir), &[]);
-    // Some releases of restic always keep the oldest copy, and all keep the last one of an hour.
-    let at =
-        |minute| format!("restic backup --time '2025-05-01 10:0{minute}:00' --host host-{minute}");
-    let oldest = format!("{} --tag headcount {data_dir}/KEYS", at(0));
-    let lost = copy.replace("restic backup", &at(1));
-    follow(
-        &format!("headcount add acme ann bob\n{oldest}\n{lost}"),
-        node.url(),
-    );
-    drop(node);
-    fs::remove_dir_all(dir.path().join("machine")).expect("removed");
+/// The manual's blocks of commands: settings, copy, retag and restore.
+fn recipe() -> [String; 4] {
+    let blocks = docs::blocks("## A copy somewhere else", "sh");
+    blocks.try_into().expect("four blocks")
+}
 
-    follow(restore, "");
+/// Runs commands of the recipe with all paths below `root`. Returns their output.
+fn follow(root: &str, commands: &str) -> String {
+    let [settings, ..] = recipe();
+    let settings = settings.replace("restic init", "test -d $RESTIC_REPOSITORY || restic init");
+    let password = format!("{root}/password");
+    fs::write(&password, "sesame").expect("written");
+    let script = format!("{settings}{commands}")
+        .replace("sftp:vault:/srv/headcount", &format!("{root}/vault"))
+        .replace("/etc/headcount/restic-password", &password)
+        .replace("/restored", &format!("{root}/restored"))
+        .replace("/backups/", &format!("{root}/machine/backups/"))
+        .replace("/var/lib/headcount/data", &format!("{root}/machine/data"));
+    let script = format!("export RESTIC_CACHE_DIR={root}/cache\n{script}");
+    let ran = docs::try_run(&script).unwrap_or_else(|told| panic!("{script}\n{told}"));
+    ran.stdout
+}
+
+/// Starts a service with an API key. Returns it with a line that points commands at it.
+fn start_with_key(data_dir: &str) -> (Node, String) {
+    let key = run(&["key", "add", "all", "--scope=admin", "--data-dir", data_dir]).stdout;
+    let node = Node::start_in(Path::new(data_dir), &[]);
+    let exports = format!("export HEADCOUNT_URL={} HEADCOUNT_KEY={key}\n", node.url());
+    (node, exports)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_machine_is_restored_with_its_keys_from_a_shared_restic_repository() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let root = &dir.path().display().to_string();
+    let data_dir = format!("{root}/machine/data");
+    let [_, copy, retag, restore] = recipe();
+    // Some releases of restic always keep the oldest copy, and all keep the last one of an hour.
+    let at = |minute, host| format!("restic backup --time '2025-05-01 10:0{minute}:00' -H {host}");
+    let copy_at = |minute, host| copy.replace("restic backup", &at(minute, host));
+    let run_and_lose_machine = |commands: &str| {
+        let (node, exports) = start_with_key(&data_dir);
+        follow(root, &format!("{exports}{commands}"));
+        drop(node);
+        fs::remove_dir_all(dir.path().join("machine")).expect("removed");
+        exports
+    };
+    let earlier = [(0, "production-1"), (1, "production-1"), (1, "unrelated")]
+        .map(|(minute, host)| at(minute, host) + " --tag headcount /backups/headcount\n");
+    let exports = run_and_lose_machine(&format!(
+        "headcount add acme ann bob\n{}{}{retag}",
+        copy_at(2, "production-1"),
+        earlier.concat()
+    ));
+    // Another service, with the same paths, makes the latest copy.
+    run_and_lose_machine(&copy_at(3, "staging").replace("-production", "-staging"));
+
+    follow(root, &restore);
     let node = Node::start_in(Path::new(&data_dir), &[]);
     assert_eq!(node.get("/items/acme/count").await.status, 401);
-    let counted = follow("headcount count acme", node.url()).stdout;
+    let exports = format!("{exports}HEADCOUNT_URL={}\n", node.url());
+    let counted = follow(root, &format!("{exports}headcount count acme"));
     assert_eq!(counted, "acme\t2\n");
 
-    let later = copy
-        .replace("restic backup", &at(2))
-        .replace("/backups/headcount", "/backups/new");
-    let kept = follow(&format!("({later}) >&2; restic snapshots"), node.url()).stdout;
-    assert!(
-        kept.contains("host-2") && !kept.contains("host-1"),
-        "{kept}"
+    let later = copy_at(4, "production-2").replace("/backups/headcount", "/backups/new");
+    let kept = follow(
+        root,
+        &format!("{exports}({later}) >&2; restic snapshots --json"),
     );
+    let kept: Vec<Value> = serde_json::from_str(&kept).expect("JSON");
+    let mut hosts: Vec<_> = kept
+        .iter()
+        .filter(|copy| !copy["time"].to_string().contains("T10:00"))
+        .filter_map(|copy| copy["hostname"].as_str())
+        .collect();
+    hosts.sort_unstable();
+    assert_eq!(hosts, ["production-2", "staging", "unrelated"]);
 }
 
 /// The time of the last backup by the metric, which `status` must tell too.
