@@ -67,6 +67,17 @@ pub enum Event<'a> {
         /// The text in question, quoted.
         example: &'a str,
     },
+    /// A suspicious value of a dimension. Each kind is reported once per file and column.
+    DimensionWarning {
+        /// The line of the first occurrence.
+        line: u64,
+        /// The column, as the options name it.
+        column: &'a str,
+        /// The kind.
+        kind: Warning,
+        /// The value, as it is loaded.
+        value: &'a str,
+    },
     /// No more of the file is read, for whatever reason.
     End {
         /// Lines read, including headers and blank lines.

@@ -19,6 +19,12 @@ pub(crate) enum Value<'a> {
     Joined(Vec<u8>),
     /// A natively typed number that is read for an amount or a dimension.
     Number(Cow<'a, str>),
+    /// Like `Number`, but a float so large that its type can't tell neighbouring integers apart.
+    #[cfg_attr(
+        not(any(feature = "parquet", feature = "xlsx")),
+        allow(dead_code, reason = "only these formats have floats")
+    )]
+    Rounded(Cow<'a, str>),
     /// A natively typed date or time.
     Time(Moment),
     Null,
@@ -34,6 +40,7 @@ impl Value<'_> {
             Self::Text(text) => Value::Text(text.into_owned().into()),
             Self::Joined(text) => Value::Joined(text),
             Self::Number(text) => Value::Number(text.into_owned().into()),
+            Self::Rounded(text) => Value::Rounded(text.into_owned().into()),
             Self::Time(moment) => Value::Time(moment),
             Self::Null => Value::Null,
             Self::Missing => Value::Missing,
@@ -46,7 +53,7 @@ impl Value<'_> {
         Ok(match self {
             Self::Text(text) => Cow::Borrowed(text),
             Self::Joined(text) => Cow::Borrowed(text),
-            Self::Number(text) => text.as_bytes().into(),
+            Self::Number(text) | Self::Rounded(text) => text.as_bytes().into(),
             Self::Time(moment) => stored_text(*moment).into_bytes().into(),
             Self::Null | Self::Missing => Cow::default(),
             Self::Unusable(why) => return Err(why),

@@ -2,6 +2,8 @@
 //!
 //! Invariant: a warning never changes a value: a changed id would count a second time.
 
+use crate::quote::shown;
+
 /// What exporters write for a missing value, matched case-insensitively.
 const NULLS: [&str; 19] = [
     "NULL",
@@ -46,6 +48,8 @@ const DECIMAL: &str = "looks like an integer that was exported as a decimal; it 
     apart from the same number without the decimal part";
 const EXPONENT: &str = "looks like a long number that a spreadsheet rounded, so that different \
     values may count as one; export the column as text";
+const LOST_DIGITS: &str = "is a number so long that its last digits are lost, so that different \
+    values may count as one; export the column as text";
 const SKIPPED_TIME: &str = "does not exist in the zone of --tz, whose clocks skip it; it counts \
     as if they had not been set forward yet. Check that the file has that zone's times";
 const REPEATED_TIME: &str =
@@ -56,6 +60,8 @@ const INT96: &str = "is a column of INT96, which does not tell its zone and is r
     --tz; if Spark or Hive wrote it, use --tz UTC";
 const ERROR_CELL: &str = "looks like a spreadsheet's error, and counts like any other value; \
     correct the formula, or leave such rows out with --null";
+const DIMENSION_ERROR_CELL: &str = "looks like a spreadsheet's error, and counts like any other \
+    value; correct the formula, or load such rows without this dimension by --null COLUMN=TEXT";
 const UNCALCULATED: &str = "has formulas whose stored result is 0, as pandas and XlsxWriter leave \
     those that were never calculated, so all such rows count as one; recalculate the workbook in a \
     spreadsheet and save it";
@@ -192,10 +198,12 @@ pub enum Warning {
     Marked,
     /// A last row whose amount is the sum of the others. Reported at the end of the file.
     SumOfRows,
+    /// A dimension that is stored as a float with too few digits. As an id, it would be invalid.
+    LostDigits,
 }
 
 impl Warning {
-    /// The warning about the value of an id or a tenant, if there is one.
+    /// The warning about the value of an id, a tenant or a dimension, if there is one.
     pub(crate) fn of(value: &str) -> Option<Self> {
         if value.starts_with(char::is_whitespace) || value.ends_with(char::is_whitespace) {
             return Some(Self::Padded);
@@ -273,6 +281,21 @@ impl Warning {
         }
     }
 
+    /// The message about `value` in the column of a dimension.
+    #[must_use]
+    pub fn dimension_message(self, column: &str, value: &str) -> String {
+        let subject = format!("{} in the column {}", shown(value), shown(column));
+        match self {
+            Self::Null(_) => format!(
+                "{subject} {} --null '{}={value}' loads such rows without this dimension",
+                self.text(),
+                column.replace('\'', r"'\''")
+            ),
+            Self::ErrorCell => format!("{subject} {DIMENSION_ERROR_CELL}"),
+            _ => self.message(&subject),
+        }
+    }
+
     fn text(self) -> &'static str {
         match self {
             Self::Null(_) => "looks like a missing value, and counts like any other;",
@@ -280,6 +303,7 @@ impl Warning {
             Self::Subtotal => SUBTOTAL,
             Self::Decimal => DECIMAL,
             Self::Exponent => EXPONENT,
+            Self::LostDigits => LOST_DIGITS,
             Self::Grouped => {
                 "has thousands separators; it counts as written, apart from the plain number"
             }

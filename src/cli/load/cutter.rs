@@ -168,6 +168,12 @@ impl<'a> Cutter<'a> {
                 kind,
                 example,
             } => self.warn(line, kind, example),
+            Event::DimensionWarning {
+                line,
+                column,
+                kind,
+                value,
+            } => (self.load.report).dimension_warning(&self.file, line, column, kind, value),
             Event::Member(name) => {
                 self.send()?;
                 self.begin_file(name, true);

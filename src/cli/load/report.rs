@@ -29,7 +29,8 @@ pub(super) struct Report {
     pub progress: ProgressBar,
     json: bool,
     rejected: Mutex<BTreeMap<String, Rejected>>,
-    warned: Mutex<Vec<Warning>>,
+    /// The reported kinds, each with its column if the warning is about a dimension.
+    warned: Mutex<Vec<(Warning, Option<String>)>>,
     noticed_at: Mutex<Option<Instant>>,
 }
 
@@ -102,11 +103,31 @@ impl Report {
         }
     }
 
+    /// Reports the first warning of its kind in the column of a dimension.
+    pub(super) fn dimension_warning(
+        &self,
+        file: &str,
+        line: u64,
+        column: &str,
+        kind: Warning,
+        value: &str,
+    ) {
+        if self.is_first_in(kind, Some(column)) {
+            let message = kind.dimension_message(column, value);
+            self.caution(&format!("{file}, line {line}: {message}"));
+        }
+    }
+
     /// Notes a warning. Returns whether it is the first of its kind.
     pub(super) fn is_first(&self, kind: Warning) -> bool {
+        self.is_first_in(kind, None)
+    }
+
+    fn is_first_in(&self, kind: Warning, column: Option<&str>) -> bool {
+        let key = (kind, column.map(str::to_owned));
         let mut warned = self.warned.lock();
-        let is_first = !warned.contains(&kind);
-        warned.extend(is_first.then_some(kind));
+        let is_first = !warned.contains(&key);
+        warned.extend(is_first.then_some(key));
         is_first
     }
 

@@ -213,3 +213,29 @@ fn flags_of_readings_that_cannot_work_are_usage_errors() {
     }
     assert!(service.requests.lock().is_empty());
 }
+
+#[test]
+fn suspicious_dimensions_are_reported_once_per_load_and_the_remedy_works() {
+    let node = Node::start(&[]);
+    let table = |id: &str| {
+        let at = "2025-05-02T10:00:00Z";
+        format!("id,time,n,who,team\n{id}1,{at},1,41.0,7.0\n{id}2,{at},2,NULL,8.0\n")
+    };
+    let [(_a, first), (_b, second)] = ["a", "b"].map(|id| file("a.csv", table(id)));
+    let columns = "--value-column n --dimension-column user=who --dimension-column team";
+    let load = format!("load {first} {second} --tenant a {columns}");
+    let users = || total(&node, "n --measure distinct --of user");
+    let loaded = at(node.url(), &load);
+    for warning in [
+        r#"line 2: "41.0" in the column "who" looks like an integer"#,
+        r#"in the column "team""#,
+        "--null 'who=NULL' loads such rows without this dimension",
+    ] {
+        assert_eq!(loaded.stderr.matches(warning).count(), 1, "{loaded:?}");
+    }
+    assert_eq!(users(), "2");
+
+    let corrected = at(node.url(), &format!("{load} --null who=NULL --revision 1"));
+    assert!(!corrected.stderr.contains("NULL"), "{corrected:?}");
+    assert_eq!([users(), total(&node, "n")], ["1", "6"]);
+}

@@ -5,11 +5,15 @@
 use crate::value::Value;
 
 /// Converts a float for an amount or a dimension: the shortest decimal that round-trips.
-pub(super) fn shortest(value: impl Into<f64> + ToString + Copy) -> Value<'static> {
-    if value.into().is_nan() {
-        Value::Null
-    } else {
-        Value::Number(value.to_string().into())
+/// `exact_below` is as for [`number`].
+pub(super) fn shortest(
+    value: impl Into<f64> + ToString + Copy,
+    exact_below: f64,
+) -> Value<'static> {
+    match value.into().abs() {
+        size if size.is_nan() => Value::Null,
+        size if size < exact_below => Value::Number(value.to_string().into()),
+        _ => Value::Rounded(value.to_string().into()),
     }
 }
 

@@ -194,13 +194,13 @@ pub(super) fn chunk(
         ColumnReader::BoolColumnReader(column) => {
             values(column, level, |flag| text(flag.to_string()))
         }
-        ColumnReader::FloatColumnReader(column) if is_stored => values(column, level, shortest),
-        ColumnReader::DoubleColumnReader(column) if is_stored => values(column, level, shortest),
         ColumnReader::FloatColumnReader(column) => {
-            values(column, level, |n| number(n, 2_f64.powi(24)))
+            let convert = if is_stored { shortest } else { number };
+            values(column, level, |n| convert(n, 2_f64.powi(24)))
         }
         ColumnReader::DoubleColumnReader(column) => {
-            values(column, level, |n| number(n, 2_f64.powi(53)))
+            let convert = if is_stored { shortest } else { number };
+            values(column, level, |n| convert(n, 2_f64.powi(53)))
         }
         ColumnReader::ByteArrayColumnReader(column) => {
             values(column, level, |array| bytes(array.data()))

@@ -166,7 +166,9 @@ impl Extras {
         let is_computed = || self.formulas.iter().any(|(at, _)| *at == column);
         match in_column(&self.stored, column).filter(|_| role.takes_stored()) {
             // Digits beyond the 15 that the sheet shows are floating-point noise.
-            Some(Value::Number(text)) if role == Role::Amount && is_computed() => {
+            Some(Value::Number(text) | Value::Rounded(text))
+                if role == Role::Amount && is_computed() =>
+            {
                 let shown = text
                     .parse()
                     .map(|number: f64| format!("{number:.14e}").into());
@@ -311,7 +313,11 @@ fn each_row(
             }
             Value::Time(moment) => Some(Value::Time(moment)),
             Value::Unusable(why) => Some(Value::Unusable(why)),
-            Value::Null | Value::Missing | Value::Joined(_) | Value::Number(_) => None,
+            Value::Null
+            | Value::Missing
+            | Value::Joined(_)
+            | Value::Number(_)
+            | Value::Rounded(_) => None,
         };
         if let Some(other) = other {
             // The row must not seem blank.
@@ -350,7 +356,7 @@ fn value<'a>(cell: &'a DataRef<'_>, is_formula: bool, epoch: Epoch) -> Value<'a>
 fn stored(cell: &DataRef<'_>) -> Option<Value<'static>> {
     let text = match cell {
         DataRef::Int(integer) => return Some(Value::Number(integer.to_string().into())),
-        DataRef::Float(float) => return Some(shortest(*float)),
+        DataRef::Float(float) => return Some(shortest(*float, EXACT_BELOW)),
         DataRef::Bool(boolean) => boolean.to_string(),
         // Append the unit, so that a duration is rejected as an amount: it is stored in days, but
         // the sheet shows hours.

@@ -86,6 +86,8 @@ pub(crate) struct Rows<'a> {
     /// While a survey of time formats runs, it gets the times, and the sink gets no rows.
     survey: &'a mut Option<Survey>,
     warned: Vec<Warning>,
+    /// The reported warnings about dimensions, each with its column.
+    warned_dimensions: Vec<(Warning, String)>,
     sink: Sink<'a>,
 }
 
@@ -116,6 +118,7 @@ impl<'a> Rows<'a> {
             posted: Posted::default(),
             survey,
             warned: Vec::new(),
+            warned_dimensions: Vec::new(),
             sink,
         };
         rows.name_columns(options.wanted().into_iter().map(str::to_owned).collect());
@@ -347,7 +350,8 @@ impl<'a> Rows<'a> {
         let unusable = |why| Ok(Err(Problem::Unusable("time", why)));
         let (times, text) = match (&mut self.times, value) {
             (_, Value::Null) => return unusable("is null"),
-            (None, _) | (_, Value::Missing | Value::Joined(_) | Value::Number(_)) => {
+            (None, _)
+            | (_, Value::Missing | Value::Joined(_) | Value::Number(_) | Value::Rounded(_)) => {
                 return unusable("is missing");
             }
             (_, Value::Unusable(NOT_TEXT)) => return unusable("is a duration or a boolean"),
@@ -427,7 +431,7 @@ impl<'a> Rows<'a> {
         self.nulls[at].iter().any(|null| match value {
             Value::Text(text) => null.as_bytes() == &**text,
             Value::Joined(text) => null.as_bytes() == text,
-            Value::Number(text) => null == text,
+            Value::Number(text) | Value::Rounded(text) => null == text,
             Value::Null | Value::Missing => true,
             Value::Time(_) | Value::Unusable(_) => false,
         })
@@ -442,7 +446,7 @@ impl<'a> Rows<'a> {
         let text = match value {
             Value::Text(bytes) => str::from_utf8(bytes).map_err(|_| self.not_text())?,
             Value::Joined(bytes) => str::from_utf8(bytes).map_err(|_| self.not_text())?,
-            Value::Number(text) => text,
+            Value::Number(text) | Value::Rounded(text) => text,
             Value::Null => return Err(Problem::NoValue(what, "is null")),
             Value::Missing => return Err(Problem::NoValue(what, "is missing")),
             Value::Time(_) => return Err(Problem::Unusable(what, NOT_TEXT)),

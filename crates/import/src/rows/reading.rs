@@ -68,10 +68,8 @@ impl Rows<'_> {
         for text in [id, tenant] {
             self.warn_of_label(line, text.as_bytes())?;
         }
-        for text in &dimensions {
-            if let Some(kind) = Warning::of_label(text).or_else(|| self.altered(text)) {
-                self.warn(line, kind, text.as_bytes())?;
-            }
+        for ((text, value), named) in dimensions.iter().zip(texts).zip(&options.dimensions) {
+            self.warn_of_dimension(line, &named.column, value.borrow(), text)?;
         }
         self.note_valid(line, tenant)?;
         for (sum, value) in self.sums.iter_mut().zip(&values) {
@@ -98,6 +96,36 @@ impl Rows<'_> {
     pub(crate) fn warn_of_label(&mut self, line: u64, cell: &[u8]) -> Result<(), ReadError> {
         let kind = str::from_utf8(cell).ok().and_then(Warning::of_label);
         kind.map_or(Ok(()), |kind| self.warn(line, kind, cell))
+    }
+
+    /// Warns if an export may have changed a dimension. `text` is what is loaded for `value`.
+    fn warn_of_dimension(
+        &mut self,
+        line: u64,
+        column: &str,
+        value: &Value<'_>,
+        text: &str,
+    ) -> Result<(), ReadError> {
+        // A subtotal concerns the whole row, whichever column has its label.
+        if let Some(kind) = Warning::of_label(text) {
+            return self.warn(line, kind, text.as_bytes());
+        }
+        let kind = match value {
+            Value::Rounded(_) if !text.is_empty() => Some(Warning::LostDigits),
+            _ => Warning::of(text).or_else(|| self.altered(text)),
+        };
+        let Some(kind) = kind else { return Ok(()) };
+        let mut warned = self.warned_dimensions.iter();
+        if warned.any(|(earlier, name)| *earlier == kind && name == column) {
+            return Ok(());
+        }
+        self.warned_dimensions.push((kind, column.to_owned()));
+        self.tell(Event::DimensionWarning {
+            line,
+            column,
+            kind,
+            value: text,
+        })
     }
 
     /// `last` is the row's last wanted value.
@@ -147,7 +175,7 @@ impl Rows<'_> {
             Value::Null | Value::Missing | Value::Joined(_) => return Ok(Err(NO_VALUE)),
             Value::Time(_) => return Ok(Err("is a date or a time; format the column as numbers")),
             Value::Unusable(why) => return Ok(Err(why)),
-            Value::Number(text) => return Ok(amount::stored(text).map(Some)),
+            Value::Number(text) | Value::Rounded(text) => return Ok(amount::stored(text).map(Some)),
             Value::Text(bytes) => match str::from_utf8(bytes) {
                 Ok(text) => text.trim(),
                 Err(_) => return Ok(Err("is not text; name the file's encoding with --encoding")),

@@ -4,6 +4,7 @@
 
 mod containers;
 mod delimited;
+mod dimensions;
 mod json;
 mod order;
 mod parts;
@@ -118,6 +119,9 @@ fn events_of(input: Input<'_>, part: Option<&Part>, words: &str) -> Vec<String> 
             Event::LeftOut { meter, value } => Some(format!("without {meter} {value}")),
             Event::Invalid { line, problem, .. } => Some(format!("{line}: {problem}")),
             Event::Warning { line, kind, .. } => Some(format!("{line}? {kind:?}")),
+            Event::DimensionWarning {
+                line, column, kind, ..
+            } => Some(format!("{line}? {kind:?} in {column}")),
             Event::Member(name) => Some(format!("> {name}")),
             Event::Detected(detected) if words.contains("detected") => Some(detected.to_string()),
             Event::Detected(_) | Event::Checking | Event::End { .. } => None,

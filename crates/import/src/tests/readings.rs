@@ -4,8 +4,8 @@
 
 use super::*;
 
-const PARQUET: &[u8] = include_bytes!("../../samples/amounts.parquet");
-const XLSX: &[u8] = include_bytes!("../../samples/amounts.xlsx");
+pub(super) const PARQUET: &[u8] = include_bytes!("../../samples/amounts.parquet");
+pub(super) const XLSX: &[u8] = include_bytes!("../../samples/amounts.xlsx");
 const MONEY: &[u8] = include_bytes!("../../samples/money.xlsx");
 
 /// The manual's example.
@@ -406,7 +406,7 @@ fn only_an_apostrophe_that_a_csv_export_adds_gets_a_warning() {
     check(
         "id,n,m\na,1,'@b\n",
         "for=t value=n by=m",
-        &["2? Escaped", "a@t 1 ['@b]"],
+        &["2? Escaped in m", "a@t 1 ['@b]"],
     );
     check("id\n'tis\n", "for=t", &["'tis@t"]);
     check(r#"{"id":"'-a"}"#, "for=t", &["'-a@t"]);
