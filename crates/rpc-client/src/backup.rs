@@ -35,7 +35,7 @@ const SECRET_TIMEOUT: Duration = Duration::from_secs(10);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout for a plan, for which a coordinator asks all counters.
-const PLAN_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const PLAN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Asks the node at `url` what there is to back up. `None` if its release can't tell.
 ///

@@ -10,6 +10,7 @@
 
 mod address;
 mod backup;
+mod backup_plan;
 mod counter;
 mod failure;
 mod known;
@@ -23,6 +24,7 @@ mod query_batcher;
 mod scripted_server;
 
 pub use backup::{report_backup, request_backup, request_backup_plan};
+pub use backup_plan::find_backup_plan;
 pub use counter::RemoteCounter;
 pub use loss::LossClient;
 pub use node::NodeClient;

@@ -2,6 +2,7 @@
 //!
 //! Invariant: requests go directly to the given address, without proxies or redirects.
 
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -28,13 +29,19 @@ pub(crate) struct ConnectionPool {
 impl ConnectionPool {
     /// An empty pool that trusts `authorities`, in PEM, in addition to the system's.
     pub(crate) fn new(authorities: Option<&str>) -> Result<Self, ClientError> {
-        // An application that uses this crate may already have installed a provider, which is kept.
-        let _ = rustls::crypto::ring::default_provider().install_default();
         let authorities = Certificate::from_pem_bundle(authorities.unwrap_or_default().as_bytes());
         let authorities = authorities.map_err(|error| ClientError::NoAnswer(cause(&error)))?;
         Ok(Self {
             http: built(|| between_nodes(&authorities))?,
             authorities,
+        })
+    }
+
+    /// An empty pool that reaches `host` at `address` only. TLS still verifies the name `host`.
+    pub(crate) fn pinned(host: &str, address: SocketAddr) -> Result<Self, ClientError> {
+        Ok(Self {
+            http: built(|| between_nodes(&[]).resolve(host, address))?,
+            authorities: Vec::new(),
         })
     }
 
@@ -61,6 +68,8 @@ fn between_nodes(authorities: &[Certificate]) -> ClientBuilder {
 }
 
 fn built(client: impl Fn() -> ClientBuilder) -> Result<reqwest::Client, ClientError> {
+    // An application that uses this crate may already have installed a provider, which is kept.
+    let _ = rustls::crypto::ring::default_provider().install_default();
     let built = build_client(client);
     built.map_err(|error| ClientError::NoAnswer(cause(&error)))
 }

@@ -28,7 +28,7 @@ use headcount_cluster::partitions::place;
 use headcount_model::{CounterName, Division, Origin, Partition, Partitioning};
 use headcount_rpc::SnapshotStream;
 use headcount_rpc::messages::{BackupPlan, BackupRequest, PlannedStore};
-use headcount_rpc_client::{report_backup, request_backup, request_backup_plan};
+use headcount_rpc_client::{find_backup_plan, report_backup, request_backup, request_backup_plan};
 use headcount_store::disk::{
     BackupCheck, BackupDir, BackupError, BackupLabel, BackupSummary, DiskOptions,
 };
@@ -37,6 +37,10 @@ use headcount_store::{StoreError, origin};
 const KEEPS_REOPENING: &str = "tenants were reopened during every attempt, so the partitions of \
                                the backup do not fit together; run the command again, and reopen \
                                none meanwhile";
+
+const NOT_READY: &str = "the node is not ready, or no replica is complete; headcount status tells \
+                         why. Nothing was written: run the command again later, or name another \
+                         coordinator by --url";
 
 /// Requests a backup, and receives at most `bytes_per_s`: the node reads its files no faster than
 /// that.
@@ -104,7 +108,10 @@ impl<'a> Run<'a> {
         secret: Option<&'a ClusterSecret>,
         bytes_per_s: usize,
     ) -> Result<Self, CopyError> {
-        let mut plan = request_backup_plan(url, secret).await?.unwrap_or_default();
+        let mut plan = match find_backup_plan(url, secret).await? {
+            Some(plan) if plan.stores.is_empty() => return Err(unusable(url, NOT_READY)),
+            plan => plan.unwrap_or_default(),
+        };
         let urls = BTreeSet::from_iter(plan.stores.iter().filter_map(|store| store.url.as_deref()));
         let asked = join_all(urls.into_iter().map(|url| request_backup_plan(url, secret))).await;
         if asked.iter().all(Result::is_err)
@@ -470,6 +477,18 @@ pub async fn back_up_all(
     let stores = match Partitioning::new(run.plan.partitions) {
         Some(of) if counter.is_none() && (is_elsewhere || of.only().is_none()) => {
             run.all(to, of, progress).await?
+        }
+        _ if set::is_set(to) => {
+            let remedy = match counter {
+                Some(_) => "omit --counter",
+                None => "name the service or one of its coordinators by --url",
+            };
+            let why = format!(
+                "this request would back up at most one store, but {} has the backup of a whole \
+                 service, which is unchanged; {remedy}, or use an empty directory",
+                to.display()
+            );
+            return Err(unusable(url, why));
         }
         _ => vec![run.store(&run.only(counter)?, to, progress).await?.summary],
     };

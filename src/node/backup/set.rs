@@ -98,6 +98,11 @@ pub(crate) fn partitioning(set: &Path) -> Result<Option<Partitioning>, CopyError
     }
 }
 
+/// Whether `dir` has the backup of a whole service.
+pub(crate) fn is_set(dir: &Path) -> bool {
+    dir.join(LOCK).exists() && !is_used(dir) && matches!(partitioning(dir), Ok(Some(_)))
+}
+
 /// Keeps backups out of a directory, of all partitions or of one store, while the result lives. A
 /// backup on a medium without locks is read nevertheless.
 pub(crate) fn hold(dir: &Path) -> Result<Vec<File>, CopyError> {

@@ -9,3 +9,4 @@ pub(crate) mod rolling;
 pub(crate) mod runbooks;
 pub(crate) mod shares;
 pub(crate) mod status;
+pub(crate) mod unready_backup;

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::node::{Node, headcount, items, run};
 use headcount_testkit::private::write_private;
-use headcount_testkit::process::{self, Ran};
+use headcount_testkit::process::{self, Process, Ran};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_under_load_is_restored_with_every_acknowledged_item() {
@@ -395,4 +395,33 @@ async fn is_upgraded(dir: &Path) {
         1,
         "another service",
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unready_or_wrong_node_does_not_get_a_good_backup_blamed() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (dir, node) = (dir.path(), Node::start(&["--partitions", "2"]));
+    node.post(&items("asd", 0, 7)).await;
+    let good = format!("backup --to good --url {}", node.url());
+    tells(dir, &good, 0, "7 items");
+
+    let silent_broker = std::net::TcpListener::bind("127.0.0.1:0").expect("bound");
+    let amqp_url = format!("amqp://{}", silent_broker.local_addr().expect("bound"));
+    let mut command = headcount();
+    command.args(["coordinator", "--counters=c1", "--listen=127.0.0.1:0"]);
+    command.args(["--amqp-url", &amqp_url]);
+    let mut unready = Process::start("unready", command, dir);
+    for to in ["good", "new", "new --counter c1", "-"] {
+        let command = format!("backup --url {} --to {to}", unready.url());
+        tells(dir, &command, 1, "the node is not ready");
+    }
+    assert!(!dir.join("new").exists());
+    tells(dir, &format!("{good}/wrong"), 1, "coordinators by --url");
+    tells(
+        dir,
+        &format!("{good} --counter local-p0"),
+        1,
+        "omit --counter",
+    );
+    tells(dir, "restore --from good --data-dir data", 0, "7 items");
 }
