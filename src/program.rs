@@ -45,7 +45,12 @@ pub fn run(args: ArgsOs) -> ExitCode {
         .build();
     match runtime {
         Ok(runtime) => {
-            let status = runtime.block_on(execute(command, format));
+            let status = runtime.block_on(async {
+                match node::signals::exit_on_signal_if_init() {
+                    Ok(()) => execute(command, format).await,
+                    Err(error) => failed(format!("signals can't be received: {error}"), format, 1),
+                }
+            });
             // Otherwise a disk that hangs would keep a node that has given up waiting for it.
             runtime.shutdown_background();
             status

@@ -14,6 +14,7 @@ mod operator;
 mod reload;
 mod repartition;
 mod serve;
+pub(crate) mod signals;
 mod system;
 
 pub use backup::client::{back_up, back_up_all, back_up_to};

@@ -14,6 +14,7 @@ use tokio::sync::oneshot;
 
 use super::NodeError;
 use super::reload::certificate::open_certificate;
+use super::signals::StopSignals;
 use crate::config::{CommonArgs, Reload};
 use crate::telemetry;
 use headcount_http::{AccessLimits, AuditLog, Endpoint, PROBE_CONNECTIONS, ServerLimits};
@@ -196,11 +197,9 @@ pub(super) fn stop_signal(
     supervisor: &Supervisor,
     reload: Reload,
 ) -> Result<impl Future<Output = &'static str> + use<>, NodeError> {
-    let hear = |what, kind| signal(kind).map_err(|error| system(what, &error));
     let signals = Signals {
-        terminate: hear("the signal SIGTERM", SignalKind::terminate())?,
-        interrupt: hear("the signal SIGINT", SignalKind::interrupt())?,
-        hangup: hear("the signal SIGHUP", SignalKind::hangup())?,
+        stop: StopSignals::claim().map_err(|error| system("SIGTERM and SIGINT", &error))?,
+        hangup: signal(SignalKind::hangup()).map_err(|error| system("SIGHUP", &error))?,
         has_terminal: std::io::stdin().is_terminal(),
     };
     let (told, stop) = oneshot::channel();
@@ -216,8 +215,7 @@ pub(super) fn stop_signal(
 
 /// The signals that a node handles.
 struct Signals {
-    terminate: Signal,
-    interrupt: Signal,
+    stop: StopSignals,
     hangup: Signal,
     /// Whether the process has a terminal. A terminal that is gone does not look like one.
     has_terminal: bool,
@@ -231,8 +229,7 @@ async fn hear_signals(
     let mut told = Some(told);
     loop {
         let name = tokio::select! {
-            _ = signals.terminate.recv() => "SIGTERM",
-            _ = signals.interrupt.recv() => "SIGINT",
+            signal = signals.stop.recv() => signal.name(),
             _ = signals.hangup.recv() => "SIGHUP",
         };
         // The terminal of a process is gone if it gets the signal there.

@@ -27,7 +27,6 @@ use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 use thiserror::Error;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
@@ -42,11 +41,14 @@ use self::summary::{Summary, Totals};
 use super::doubts::Doubt;
 use super::print::{print, print_json};
 use super::target::Target;
+use crate::node::signals::StopSignals;
 use headcount_client::{ClientError, PublicClient};
 use headcount_import::{Options, ReadError};
 
 /// Maximum number of batches read ahead of those in flight.
 const READ_AHEAD: usize = 4;
+const COMPARISON_CANCELLED: &str = "a signal cancelled the comparison of the acknowledged rows \
+    with the service; to compare them, run the command again";
 /// How long posting goes on after a signal; `docker stop` kills after ten seconds.
 const GRACE_MAX: Duration = Duration::from_secs(8);
 /// How long a stopped reader is awaited. One that opens a named pipe may never return.
@@ -185,12 +187,12 @@ pub(super) async fn post_files(args: &LoadArgs, target: Target) -> Result<(), Lo
     if target == Target::Readings && args.id_from_row && is_revised {
         load.report.caution(CHANGED_ROWS);
     }
-    let interrupted = interrupted(&load).map_err(LoadError::Signals)?;
+    let mut signals = StopSignals::claim().map_err(LoadError::Signals)?;
     let started = Instant::now();
     let (batches, reading) = start_reading(Arc::clone(&load))?;
     tokio::select! {
         () = post_all(&load, client, batches) => {}
-        () = interrupted => {}
+        () = interrupted(&load, &mut signals) => {}
     }
     let read = match timeout(READER_END_MAX, reading).await {
         Ok(Ok(read)) => read.map_err(LoadError::from),
@@ -212,7 +214,7 @@ pub(super) async fn post_files(args: &LoadArgs, target: Target) -> Result<(), Lo
     load.report.finish();
     let elapsed = started.elapsed();
     if target == Target::Readings {
-        compare(&load, &outcome).await;
+        compare(&load, &outcome, &mut signals).await;
         warn_of_readings(&load, &outcome);
     }
     let summary = Summary::new(&load, elapsed, &outcome);
@@ -226,16 +228,20 @@ pub(super) async fn post_files(args: &LoadArgs, target: Target) -> Result<(), Lo
 }
 
 /// Looks up a sample of the readings, unless the responses account for all of them. They do not
-/// tell of another time, and in a cluster of nothing.
-async fn compare(load: &Load, outcome: &Result<(), LoadError>) {
+/// tell of another time, and in a cluster of nothing. A signal cancels the lookups.
+async fn compare(load: &Load, outcome: &Result<(), LoadError>, signals: &mut StopSignals) {
     let (accepted, rivals) = (load.totals.accepted.get(), load.amounts.lock().rivals());
     let mut compared = load.compared.lock().without(rivals);
     let is_complete = matches!(outcome, Ok(()) | Err(LoadError::Skipped(_)));
     if is_complete && accepted > load.totals.new.get() + compared.found() {
         let sample = std::mem::take(&mut *load.sample.lock());
-        let sampled = sample.compare(&load.args).await;
-        if compared.compared < accepted || sampled.found() > compared.found() {
-            compared = sampled;
+        tokio::select! {
+            sampled = sample.compare(&load.args) => {
+                if compared.compared < accepted || sampled.found() > compared.found() {
+                    compared = sampled;
+                }
+            }
+            _ = signals.recv() => load.report.caution(COMPARISON_CANCELLED),
         }
     }
     *load.compared.lock() = compared;
@@ -260,19 +266,9 @@ fn warn_of_readings(load: &Load, outcome: &Result<(), LoadError>) {
 }
 
 /// Stops the reader at the first signal. Ends at the second, or [`GRACE_MAX`] after the first.
-fn interrupted(load: &Load) -> std::io::Result<impl Future<Output = ()>> {
-    let (term, int) = (SignalKind::terminate(), SignalKind::interrupt());
-    let (mut terms, mut ints) = (signal(term)?, signal(int)?);
-    let mut next = async move || {
-        tokio::select! {
-            _ = terms.recv() => term,
-            _ = ints.recv() => int,
-        }
-    };
-    Ok(async move {
-        load.fail(LoadError::Signal(next().await.as_raw_value() as u8));
-        let _ = timeout(GRACE_MAX, next()).await;
-    })
+async fn interrupted(load: &Load, signals: &mut StopSignals) {
+    load.fail(LoadError::Signal(signals.recv().await as u8));
+    let _ = timeout(GRACE_MAX, signals.recv()).await;
 }
 
 /// Posts until the reader ends or a batch fails. Requests in flight are awaited even then, so that

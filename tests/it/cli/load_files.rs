@@ -192,3 +192,27 @@ fn a_request_that_signals_abandon_is_in_doubt() {
     let ended = loading.wait_with_output().unwrap();
     assert_eq!(totals(ended.stdout), [1, 0, 0, 0, 1, 0]);
 }
+
+#[test]
+fn a_signal_cancels_the_lookups_after_a_load_of_readings() {
+    // Like a cluster, this service does not say how many readings were new.
+    let server = server(|(head, _), _| {
+        while head.starts_with("GET") {
+            std::thread::park();
+        }
+        super::load::answer("200 OK", "", r#"{"accepted":1,"token":"t"}"#)
+    });
+    let (_dir, path) = file("a.csv", "id,tenant,time,n\na,t,2025-05-02T10:00:00Z,1\n");
+    let mut command = headcount();
+    command.args(["load", &path, "--value-column=n", "--url", &server.url]);
+    let loading = command.stdout(Stdio::null()).stderr(Stdio::piped());
+    let loading = loading.spawn().unwrap();
+    wait::until_blocking("a lookup", || {
+        server.requests.lock().get(1).cloned().ok_or("none")
+    });
+    kill_process(Pid::from_child(&loading), Signal::TERM).unwrap();
+    let ended = loading.wait_with_output().unwrap();
+    let stderr = String::from_utf8_lossy(&ended.stderr);
+    assert!(stderr.contains("cancelled the comparison"), "{stderr}");
+    assert!(ended.status.success());
+}

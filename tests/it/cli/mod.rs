@@ -14,6 +14,7 @@ pub(crate) mod load_files;
 pub(crate) mod load_readings;
 pub(crate) mod load_times;
 pub(crate) mod manuals;
+pub(crate) mod pid_1;
 pub(crate) mod readings;
 pub(crate) mod refusals;
 pub(crate) mod taking_back;
