@@ -12,7 +12,7 @@ use std::iter::Peekable;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use headcount_model::{Decimal, ItemHash};
+use headcount_model::{Decimal, Digest, ItemHash};
 use serde::Deserialize;
 
 use crate::error::{At, Error};
@@ -30,6 +30,15 @@ pub(crate) struct Balance {
     pub digests: Digests,
     /// Whether the tenant was billed in any period, open or final, after the erased periods.
     pub is_billed: bool,
+    /// The sum of all digests in the final periods after the erased periods.
+    final_digest: Digest,
+}
+
+impl Balance {
+    /// Whether final periods have usage that was neither refunded nor erased.
+    pub(crate) fn has_final_usage(&self) -> bool {
+        self.final_digest != Digest::default()
+    }
 }
 
 pub(crate) type Balances = BTreeMap<String, Balance>;
@@ -95,11 +104,13 @@ fn each_line(
     Ok(())
 }
 
-/// Reads all tenants' balances. The indexes must have been verified.
+/// Reads all tenants' balances, and passes each record to `visit`. The indexes must have been
+/// verified.
 pub(crate) fn balances(
     closed: &[&Manifest],
     indexes: &[PathBuf],
     open: &Range<usize>,
+    mut visit: impl FnMut(&Record),
 ) -> Result<Balances, Error> {
     let mut balances = Balances::new();
     for (number, manifest) in closed.iter().enumerate() {
@@ -115,6 +126,7 @@ pub(crate) fn balances(
                 "a line is of no period of this folder",
             ));
         }
+        visit(&record);
         let balance = balances.entry(record.tenant).or_default();
         let is_erased = record.period < balance.erased_periods;
         balance.is_billed |= !is_erased;
@@ -125,6 +137,8 @@ pub(crate) fn balances(
                 &mut balance.digests
             };
             sum.add_all(&record.digests);
+        } else if !is_erased {
+            balance.final_digest += record.digests.sum();
         }
         Ok(())
     })?;

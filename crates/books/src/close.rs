@@ -7,7 +7,7 @@
     reason = "a run waits for all tasks that it starts"
 )]
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -20,13 +20,14 @@ use jiff::Timestamp;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
-use crate::accounts::{self, Account, Accounts};
-use crate::error::{At, Error, LOSSES_MAX};
+use crate::accounts::{self, Account, Accounts, Balances};
+use crate::error::{At, Error, LOSSES_MAX, NO_BILLED_METER};
 use crate::folder::{self, Closing, Unfinished};
 use crate::manifest::Manifest;
+use crate::omissions::Omissions;
 use crate::periods::Periods;
 use crate::plan::{Plan, Request};
-use crate::service::{PARALLEL_MAX, Service};
+use crate::service::{Names, PARALLEL_MAX, Service};
 use crate::survey::{Survey, Task};
 use crate::tenant::{Outcome, Run, Tenant};
 use crate::{meter_checks, neighbours};
@@ -121,14 +122,14 @@ pub async fn close(
     }
 }
 
-/// Reads the service's digests, and warns of usage that the closing would miss or bill twice.
+/// Reads the service's digests and meters, and warns of usage that would be missed or billed twice.
 async fn survey(
     service: &Service,
     new: &Manifest,
     periods: &Periods,
     options: &Options,
     on_event: &OnEvent,
-) -> Result<Survey, Error> {
+) -> Result<(Survey, Names), Error> {
     on_event(Event::Stage("comparing digests"));
     let survey = Survey::read(service, &new.tenants, periods).await?;
     let names = service.names(&new.tenants, survey.tenants.keys()).await?;
@@ -147,7 +148,23 @@ async fn survey(
         let why = "the service has no digests, so all open periods are listed again; upgrade it";
         on_event(Event::Warning(why));
     }
-    Ok(survey)
+    Ok((survey, names))
+}
+
+/// If the service has none of the billed meters, returns the tenants whose usage it should have.
+/// Only final periods matter: missing usage of an open period is a loss, or gets refunded.
+fn vanished(names: &Names, periods: &Periods, balances: &Balances) -> BTreeSet<String> {
+    if names.is_truncated
+        || periods
+            .meters()
+            .any(|meter| names.meters.contains_key(meter))
+    {
+        return BTreeSet::new();
+    }
+    let billed = balances
+        .iter()
+        .filter(|(_, balance)| balance.has_final_usage());
+    billed.map(|(tenant, _)| tenant.clone()).collect()
 }
 
 /// Collects the outcomes of the tenants.
@@ -156,6 +173,9 @@ struct Collector<'a> {
     unfinished: Unfinished,
     makes_final: bool,
     losses: Vec<String>,
+    omissions: Omissions,
+    /// The result of [`vanished`], without the tenants that have turned out to be erased.
+    vanished: BTreeSet<String>,
     tenants_left: usize,
     on_event: &'a OnEvent,
 }
@@ -177,6 +197,7 @@ impl Collector<'_> {
                 has_losses,
                 has_unbilled,
             } => {
+                self.omissions.add_draft(&tenant, &draft);
                 self.unfinished.add(*draft)?;
                 if has_unbilled {
                     (self.on_event)(Event::Warning(&format!(
@@ -190,7 +211,11 @@ impl Collector<'_> {
                     .extend(has_losses.then(|| tenant.clone()));
                 self.manifest.busy.extend(is_busy.then_some(tenant));
             }
-            Outcome::Erased => self.manifest.erased.push(tenant),
+            Outcome::Erased => {
+                self.omissions.forget(&tenant);
+                self.vanished.remove(&tenant);
+                self.manifest.erased.push(tenant);
+            }
             Outcome::Lost(remedies) => self.losses.extend(remedies),
             Outcome::Stopped => {}
         }
@@ -198,6 +223,21 @@ impl Collector<'_> {
             return Err(Error::Lost(std::mem::take(&mut self.losses)));
         }
         Ok(())
+    }
+
+    fn finish(self, refund_missing: bool) -> Result<Closing, Error> {
+        if !self.losses.is_empty() {
+            return Err(Error::Lost(self.losses));
+        } else if !self.vanished.is_empty() {
+            if self.makes_final && !refund_missing {
+                return Err(Error::NoBilledMeter);
+            }
+            (self.on_event)(Event::Warning(&format!("{NO_BILLED_METER}; check --url")));
+        }
+        for warning in self.omissions.warnings() {
+            (self.on_event)(Event::Warning(&warning));
+        }
+        self.unfinished.finish(self.manifest)
     }
 }
 
@@ -212,12 +252,16 @@ async fn close_new(
     let closed = Vec::from_iter(closings.iter().map(|closing| &closing.manifest));
     let periods = Periods::new(&closed, &manifest.period);
     let (previous, folder) = (closed.last().copied(), options.folder.as_path());
-    let survey = survey(&service, &manifest, &periods, options, on_event).await?;
+    let (survey, names) = survey(&service, &manifest, &periods, options, on_event).await?;
     on_event(Event::Stage("reading the books"));
     let mut unfinished = Unfinished::begin((!options.dry_run).then_some(folder))?;
     let indexes = unfinished.earlier_indexes(&closings)?;
     let (scratch, measure) = (unfinished.dir().to_owned(), survey.measure);
-    let balances = accounts::balances(&closed, &indexes, &periods.open)?;
+    let mut omissions = Omissions::new(&periods);
+    let balances = accounts::balances(&closed, &indexes, &periods.open, |record| {
+        omissions.add_record(record);
+    })?;
+    let vanished = vanished(&names, &periods, &balances);
     let tasks = survey.tasks(balances, &periods.open, options.recheck);
     let indexes = if tasks.is_empty() { &[] } else { &indexes[..] };
     let accounts = Accounts::sort(indexes, |tenant| tasks.contains_key(tenant), &scratch)?;
@@ -226,6 +270,8 @@ async fn close_new(
         manifest,
         unfinished,
         losses: Vec::new(),
+        omissions,
+        vanished,
         tenants_left: tasks.len(),
         on_event,
     };
@@ -243,10 +289,7 @@ async fn close_new(
         is_stopped: AtomicBool::new(false),
     };
     close_tenants(Arc::new(run), accounts, tasks, &mut collector).await?;
-    if !collector.losses.is_empty() {
-        return Err(Error::Lost(collector.losses));
-    }
-    collector.unfinished.finish(collector.manifest)
+    collector.finish(options.refund_missing)
 }
 
 /// Closes the tenants and passes their outcomes to the collector in name order. Stops at the first

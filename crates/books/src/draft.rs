@@ -23,6 +23,8 @@ pub(crate) struct Draft {
     pub totals: SpooledTempFile,
     /// The index records. Their byte ranges are relative to `blocks`.
     pub records: Vec<Record>,
+    /// The results of [`Tally::uncounted`] for all periods.
+    pub uncounted: Vec<(String, i64)>,
 }
 
 impl Draft {
@@ -31,6 +33,7 @@ impl Draft {
             blocks: SpooledTempFile::new_in(MEMORY_BYTES_MAX, scratch),
             totals: SpooledTempFile::new_in(MEMORY_BYTES_MAX, scratch),
             records: Vec::new(),
+            uncounted: Vec::new(),
         }
     }
 
@@ -104,6 +107,7 @@ impl PeriodDraft<'_> {
     }
 
     pub(crate) fn finish(mut self, tally: Tally<'_>, booked: &Booked) -> io::Result<()> {
+        self.draft.uncounted.extend(tally.uncounted());
         let mut totals = BufWriter::new(&mut self.draft.totals);
         for total in tally.finish(booked, &mut self.record) {
             serde_json::to_writer(&mut totals, &total)?;

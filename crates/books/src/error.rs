@@ -11,6 +11,8 @@ use thiserror::Error;
 /// The maximum number of losses in an error. The run stops there, because with a wrong URL every
 /// reading looks lost.
 pub(crate) const LOSSES_MAX: usize = 100;
+pub(crate) const NO_BILLED_METER: &str =
+    "the service has none of the billed meters, although these books have usage";
 
 /// Why a period was not closed.
 #[derive(Debug, Error)]
@@ -50,6 +52,12 @@ pub enum Error {
          run the command again later, or without --final-before"
     )]
     Busy(String),
+    /// The service has none of the billed meters, and the closing would make periods final.
+    #[error(
+        "{NO_BILLED_METER}, so no period can become final, and nothing was closed. Check --url. If \
+         the service is right, --refund-missing closes the period anyway"
+    )]
+    NoBilledMeter,
     /// An answer was not exact.
     #[error("an answer is not exact; see `headcount status`, then run the command again")]
     NotExact,

@@ -30,6 +30,12 @@ impl Digests {
         self.0.get(meter).copied().unwrap_or_default()
     }
 
+    pub(crate) fn sum(&self) -> Digest {
+        self.0
+            .values()
+            .fold(Digest::default(), |sum, digest| sum + *digest)
+    }
+
     pub(crate) fn add(&mut self, meter: &str, digest: Digest) {
         let sum = match self.0.get_mut(meter) {
             Some(sum) => sum,

@@ -21,6 +21,7 @@ mod losses;
 mod manifest;
 mod meter_checks;
 mod neighbours;
+mod omissions;
 mod periods;
 mod plan;
 mod search;

@@ -31,7 +31,12 @@ enum State<'a> {
     Sum(BTreeMap<String, Amounts>),
     Max(Option<Decimal>),
     Latest(Option<(u64, Decimal)>),
-    Distinct(&'a str, HashSet<ItemHash>),
+    Distinct {
+        dimension: &'a str,
+        seen: HashSet<ItemHash>,
+        /// The signed number of this closing's entries that lack the dimension.
+        uncounted: i64,
+    },
 }
 
 #[derive(Default)]
@@ -70,7 +75,11 @@ impl<'a> Tally<'a> {
                 Measure::Sum => State::Sum(BTreeMap::new()),
                 Measure::Max => State::Max(None),
                 Measure::Latest => State::Latest(None),
-                Measure::Distinct(name) => State::Distinct(name, HashSet::new()),
+                Measure::Distinct(dimension) => State::Distinct {
+                    dimension,
+                    seen: HashSet::new(),
+                    uncounted: 0,
+                },
             };
             meters
                 .entry(charge.meter)
@@ -116,16 +125,31 @@ impl<'a> Tally<'a> {
                             .or_default()
                             .add(value, effect),
                     },
+                    State::Distinct {
+                        dimension,
+                        seen,
+                        uncounted,
+                    } => match labels.dimension(dimension) {
+                        "" => *uncounted += i64::from(effect.sign),
+                        text => seen.extend(effect.is_kept.then(|| ItemHash::of_id(text))),
+                    },
                     _ if !effect.is_kept => {}
                     State::Max(max) => *max = Some(value).max(*max),
                     State::Latest(latest) => *latest = Some((parts.time_ms, value)).max(*latest),
-                    State::Distinct(name, seen) => {
-                        let text = Some(labels.dimension(name)).filter(|text| !text.is_empty());
-                        seen.extend(text.map(ItemHash::of_id));
-                    }
                 }
             }
         }
+    }
+
+    /// The `distinct` charges that gain readings without their dimension, and how many.
+    pub(crate) fn uncounted(&self) -> impl Iterator<Item = (String, i64)> {
+        let charges = self.meters.values().flat_map(|meter| &meter.charges);
+        charges.filter_map(|(&charge, state)| match *state {
+            State::Distinct { uncounted, .. } if uncounted > 0 => {
+                Some((charge.to_owned(), uncounted))
+            }
+            _ => None,
+        })
     }
 
     /// Returns the period's rows, and adds the changes in digests and measures to `record`.
@@ -146,7 +170,7 @@ impl<'a> Tally<'a> {
                     }
                     State::Max(max) => max.unwrap_or_default(),
                     State::Latest(latest) => latest.unwrap_or_default().1,
-                    State::Distinct(_, seen) => (seen.len() as i64).into(),
+                    State::Distinct { seen, .. } => (seen.len() as i64).into(),
                 };
                 let billed = booked.measures.get(charge).copied().unwrap_or_default();
                 let row = Amounts {

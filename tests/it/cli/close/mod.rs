@@ -5,6 +5,7 @@
 
 mod example;
 mod model;
+mod omissions;
 mod requests;
 mod routes;
 mod safeguards;
