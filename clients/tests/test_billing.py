@@ -280,3 +280,14 @@ def test_random_histories_bill_each_month_and_reading_once(shop, seed):
     fees, costs = model(rows, manual, readings.values(), today)
     assert amounts(lines, "fee", "period") == fees
     assert billed == Counter(costs)
+
+
+def test_quotes_after_a_space_are_not_part_of_the_cell(shop):
+    shop.post("2025-01-10", 20_000)
+    plain = shop.bill("2025-02-01", "acme,2025-01-01,UTC,,pro")
+    for content in [
+        b'start, tenant, tz, cancelled, plan\n2025-01-01, "acme", UTC, , pro',
+        b'tenant, start, tz, cancelled, "plan"\nacme, 2025-01-01, UTC, , pro',
+        b'"start", "tenant", "tz", "cancelled", "plan"\n"2025-01-01", "acme", "UTC", "", "pro"',
+    ]:
+        assert shop.bill("2025-02-01", content=content) == plain

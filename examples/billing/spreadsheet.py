@@ -13,8 +13,14 @@ TIME_FORMATS = ["%H:%M", "%H:%M:%S", "%H:%M:%S.%f", "%I:%M %p", "%I:%M:%S %p"]
 DATE_AND_TIME = re.compile(r"(.*?)(?:[T ](\d\d?:[\d:.]+(?: [AP]M)?) ?(Z|UTC|[+-]\d\d(?::?\d\d)?)?)?", re.IGNORECASE)
 
 
+def trim(cell: str) -> str:
+    """Removes padding, and the quotes that `csv` keeps after padding, as in `a, "b"`."""
+    quoted = re.fullmatch(r'\s+"(.*)"\s*', cell)
+    return (quoted[1].replace('""', '"') if quoted else cell).strip()
+
+
 def column_name(cell: str) -> str:
-    return cell.strip().lower().replace("canceled", "cancelled")
+    return trim(cell).lower().replace("canceled", "cancelled")
 
 
 def read_table(content: bytes, required: list[str]) -> tuple[list[str], dict[int, list[str]]]:

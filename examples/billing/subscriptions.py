@@ -10,7 +10,7 @@ from typing import Optional
 from zoneinfo import ZoneInfo, available_timezones
 
 from prices import DEFAULT_PLAN, PLANS, Plan
-from spreadsheet import parse_date, read_table
+from spreadsheet import parse_date, read_table, trim
 
 REQUIRED_COLUMNS = ["tenant", "start", "tz", "cancelled"]
 NOT_CANCELLED = {"", "-", "null", "none", "n/a", "na", "nan", "nat", "\\n"}
@@ -69,7 +69,7 @@ def find_zone(text: str) -> ZoneInfo:
 def parse_row(header: list[str], cells: list[str]) -> Subscription:
     if "".join(cells[len(header) :]).strip():
         raise ValueError("the row has more cells than the header; quote cells that contain the delimiter")
-    row = dict(itertools.zip_longest(header, map(str.strip, cells), fillvalue=""))
+    row = dict(itertools.zip_longest(header, map(trim, cells), fillvalue=""))
     if not row["tenant"]:
         raise ValueError("the tenant is empty; name the tenant in every row")
     if "\N{REPLACEMENT CHARACTER}" in row["tenant"]:
@@ -114,7 +114,7 @@ def read_histories(
     for number, cells in rows.items():
         name = dict(zip(header, cells)).get("tenant", "")
         # Trimming a name that has books would bill all its months again, under new keys.
-        tenant = name if name in billed else name.strip()
+        tenant = name if name in billed else trim(name)
         try:
             add_row(histories.setdefault(tenant, []), parse_row(header, cells))
         except ValueError as error:
