@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde::Serialize;
 
 use crate::backup::Backups;
-use crate::body::decompress::Decompressors;
+use crate::body::parsers::Parsers;
 use crate::body::{Bodies, BodyLimits};
 use crate::connection::auth::Guard;
 use crate::connection::tls::Certificate;
@@ -39,7 +39,7 @@ pub struct App {
     /// Whether the ids of readings are kept as text, not only as hashes.
     pub(crate) keeps_reading_ids: bool,
     pub(crate) bodies: Bodies,
-    pub(crate) decompressors: Decompressors,
+    pub(crate) parsers: Parsers,
     pub(crate) usage_reads: UsageReads,
     /// Guards the endpoint with which operators accept losses, if there is one.
     pub(crate) loss: Option<Guard>,
@@ -73,7 +73,7 @@ impl App {
             dates_items: false,
             keeps_reading_ids: true,
             bodies: Bodies::new(limits.bodies),
-            decompressors: Decompressors::default(),
+            parsers: Parsers::default(),
             usage_reads: UsageReads::default(),
             keys: Keys::default(),
             refusal: Box::new(|| None),

@@ -1,29 +1,16 @@
 //! Decompresses bodies.
 //!
 //! Invariant: the output is not larger than a body may be, and memory is reserved for it before it
-//! is written. The decompressor itself is bounded as well: its memory by [`WINDOW_BYTES_MAX`] and
-//! [`UNPACKING_MAX`], its time by the sizes of input and output, which are both limited to the size
-//! of a body.
+//! is written. The decompressor itself is bounded as well: its memory by [`WINDOW_BYTES_MAX`], and
+//! its time by the sizes of input and output, which are both limited to the size of a body.
 
-use std::collections::HashMap;
 use std::io::{self, Read};
-use std::sync::{Arc, Weak};
 
 use flate2::bufread::MultiGzDecoder;
-use parking_lot::Mutex;
-use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 
-use super::BodyLimits;
 use super::media::Packing;
-use super::memory_budget::{BodyPermit, Client};
+use super::memory_budget::BodyPermit;
 use crate::error::Problem;
-use headcount_runtime::clock::within;
-
-/// Maximum number of bodies that are decompressed concurrently; others wait.
-const UNPACKING_MAX: usize = 4;
-
-/// The per-client limit, so that one client's backlog cannot starve other clients.
-const CLIENT_UNPACKING_MAX: usize = UNPACKING_MAX / 2;
 
 /// Maximum memory that a zstd frame may require, in bytes. RFC 9659 sets this limit for the content
 /// coding.
@@ -31,64 +18,6 @@ const WINDOW_BYTES_MAX: u64 = 8 << 20;
 
 /// Initial size of the output buffer, in bytes. It doubles whenever it is full.
 const FIRST_BYTES: usize = 64 * 1024;
-
-/// The permits for concurrent decompression.
-pub(crate) struct Decompressors {
-    all: Arc<Semaphore>,
-    /// The semaphore of each client that holds or awaits a permit.
-    clients: Mutex<HashMap<Client, Weak<Semaphore>>>,
-}
-
-/// Permission to decompress one body.
-#[derive(Debug)]
-pub(crate) struct UnpackPermit {
-    _of_all: OwnedSemaphorePermit,
-    _of_client: OwnedSemaphorePermit,
-}
-
-impl Default for Decompressors {
-    fn default() -> Self {
-        Self {
-            all: Arc::new(Semaphore::new(UNPACKING_MAX)),
-            clients: Mutex::default(),
-        }
-    }
-}
-
-impl Decompressors {
-    /// Waits for a permit, for at most the timeout of a body.
-    pub(crate) async fn permit(
-        &self,
-        client: Client,
-        limits: BodyLimits,
-    ) -> Result<UnpackPermit, Problem> {
-        let permit = async {
-            let of_client = self.of(client).acquire_owned().await?;
-            let of_all = Arc::clone(&self.all).acquire_owned().await?;
-            Ok::<_, AcquireError>(UnpackPermit {
-                _of_all: of_all,
-                _of_client: of_client,
-            })
-        };
-        let permit = within(limits.body_timeout, permit).await;
-        permit
-            .ok()
-            .and_then(Result::ok)
-            .ok_or_else(Problem::bodies_in_flight)
-    }
-
-    /// The permits of a client.
-    fn of(&self, client: Client) -> Arc<Semaphore> {
-        let mut clients = self.clients.lock();
-        if let Some(present) = clients.get(&client).and_then(Weak::upgrade) {
-            return present;
-        }
-        clients.retain(|_, permits| permits.strong_count() > 0);
-        let permits = Arc::new(Semaphore::new(CLIENT_UNPACKING_MAX));
-        clients.insert(client, Arc::downgrade(&permits));
-        permits
-    }
-}
 
 /// Decompresses `body` to at most `bytes_max` bytes. This takes a few milliseconds of CPU time per
 /// MiB.
@@ -165,7 +94,6 @@ fn read(
 #[cfg(test)]
 mod tests {
     use std::io::Write;
-    use std::pin::pin;
     use std::time::Duration;
 
     use axum::body::Body;
@@ -174,10 +102,9 @@ mod tests {
     use bytes::Bytes;
     use flate2::Compression;
     use flate2::write::GzEncoder;
-    use futures_util::FutureExt;
 
     use super::*;
-    use crate::body::Bodies;
+    use crate::body::{Bodies, BodyLimits};
 
     const BYTES_MAX: usize = 1 << 20;
 
@@ -204,31 +131,6 @@ mod tests {
         let body = Body::from(Bytes::from(vec![0; bytes]));
         let received = Bodies::new(limits).receive(Default::default(), body).await;
         received.map(|(_, permit)| permit).expect("received")
-    }
-
-    /// A body that one client repeats would otherwise delay the compressed posts of all others.
-    #[tokio::test]
-    async fn no_client_takes_every_permit() {
-        let decompressors = Decompressors::default();
-        let limits = BodyLimits {
-            body_bytes_max: 1,
-            bodies_bytes_max: 1,
-            body_timeout: Duration::from_secs(30),
-        };
-        let permit = |client| decompressors.permit(Client::Key([client; 32]), limits);
-        let held = [permit(1).await, permit(1).await];
-        let mut third = pin!(permit(1));
-        assert!(third.as_mut().now_or_never().is_none());
-        let others = [permit(2).await, permit(3).await];
-        assert!(others.iter().all(Result::is_ok));
-        drop((held, others));
-        assert!(third.await.is_ok());
-        assert!(permit(4).await.is_ok());
-        assert_eq!(
-            decompressors.clients.lock().len(),
-            1,
-            "only present clients"
-        );
     }
 
     async fn unpacked(packing: Packing, packed: &[u8]) -> Result<Vec<u8>, StatusCode> {

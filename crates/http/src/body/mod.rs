@@ -8,6 +8,7 @@ pub(crate) mod decompress;
 pub(crate) mod media;
 pub(crate) mod memory_budget;
 pub(crate) mod message;
+pub(crate) mod parsers;
 pub(crate) mod sniff;
 
 use std::fmt::Display;

@@ -302,31 +302,32 @@ impl<'a> Post<'a> {
         drop(headers);
         let options = self.options(content, head.partial);
         let limits = app.limits.bodies;
-        let unpacker = match packing {
-            Some(_) if !permit.may_wait() => return Err(Problem::bodies_in_flight()),
-            Some(_) => Some(app.decompressors.permit(client, limits).await?),
-            None => None,
-        };
+        // A large body counts against its client's quota already.
+        if body.len() <= PARSE_INLINE_BYTES_MAX && !permit.may_wait() {
+            return Err(Problem::bodies_in_flight());
+        }
+        let parser = app.parsers.permit(client, limits).await?;
         #[expect(
             clippy::disallowed_methods,
             reason = "one body; its request awaits it and handles a panic"
         )]
         let parsed = tokio::task::spawn_blocking(move || {
-            // The closure owns the permit: if the client disconnects, the permit is held as long as
-            // the body is.
+            // The closure owns the permits: if the client disconnects, they are held as long as the
+            // body is.
             let mut found = Findings::default();
             let items = match packing {
                 None => options.parse(&body, &mut permit, &mut found),
                 Some(packing) => {
                     let unpacked = unpack(packing, &body, limits.body_bytes_max, &mut permit);
-                    drop((unpacker, body));
+                    drop(body);
                     unpacked.and_then(|body| options.parse(&body, &mut permit, &mut found))
                 }
             };
-            (items, permit, found)
+            (items, permit, found, parser)
         });
         let going_down = "The node is shutting down. No items were accepted. Resend the request.";
-        let (items, permit, found) = parsed.await.map_err(|_| Problem::not_ready(going_down))?;
+        let (items, permit, found, _parser) =
+            parsed.await.map_err(|_| Problem::not_ready(going_down))?;
         self.findings = found;
         Ok(Parsed {
             items: items?,
