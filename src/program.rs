@@ -34,6 +34,7 @@ const UNOPTIMIZED: &str = "this program is unoptimized and many times slower; fo
 /// Runs the program with the given command line, whose first argument is the program's name.
 /// Returns its exit status.
 pub fn run(args: ArgsOs) -> ExitCode {
+    headcount_allocator::limit_retained_memory();
     forbid_core_dumps();
     let (format, command) = cli::parse(args);
     let command = match command {

@@ -34,7 +34,7 @@ fn batch(sequence: u64) -> Vec<u8> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backlog_is_bounded_in_bytes_over_lost_connections() {
-    let mut cluster = Cluster::start(Setup::new().counters(&["c1"])).await;
+    let mut cluster = Cluster::start(Setup::new().counters(&["c1"]).many_cores()).await;
     let (broker, vhost) = (cluster.broker.clone(), cluster.vhost.clone());
     let client = amqp::Client::connect(broker.node(0).port(), vhost.name(), USER, PASSWORD);
     let mut client = client.expect("connected");
@@ -50,8 +50,6 @@ async fn a_backlog_is_bounded_in_bytes_over_lost_connections() {
     let alone = process.peak_anonymous_bytes();
     process.terminate();
     (2..=BATCHES).for_each(publish);
-    // As on a larger machine: glibc keeps freed memory for each thread.
-    process.command.env("TOKIO_WORKER_THREADS", "8");
     process.restart();
 
     for applied in [3, 6] {

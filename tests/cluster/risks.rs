@@ -50,7 +50,7 @@ async fn risk_1_a_counters_memory_does_not_grow_with_its_items() {
     // The buffers of each replica and its connections take memory when they are first used.
     let divided_first = 100_000 * u64::from(Setup::tested_partitions().div_ceil(4));
     for (setup, (copies, first)) in setups().into_iter().zip([(3, 100_000), (2, divided_first)]) {
-        let mut cluster = Cluster::start(setup).await;
+        let mut cluster = Cluster::start(setup.many_cores()).await;
         post_slowly(&mut cluster, 0..first, copies).await;
         let before = cluster.counter("c1").process.resident_bytes();
         post_slowly(&mut cluster, first..first + 400_000, copies).await;

@@ -2,6 +2,7 @@
 //!
 //! Invariant: at its peak, a service needs no more than the formula says, with each kind of data.
 
+use futures_util::future::join_all;
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -18,6 +19,9 @@ const BYTES_PER_KEY: f64 = 0.15;
 const BYTES_PER_KEY_OF_MANY_TENANTS: f64 = 0.5;
 /// What a commit needs for each reading with two values and two short dimensions.
 const COMMIT_KB_PER_READING: f64 = 0.8;
+/// What each of the posts that are being parsed needs for such a reading.
+const PARSED_KB_PER_READING: f64 = 0.3;
+const PARSED_POSTS: u64 = 4;
 
 /// Number of tenants from which on their names take up to a quarter of `memory-mb` more.
 const MANY_TENANTS: u64 = 100_000;
@@ -83,7 +87,7 @@ impl Load {
     /// Checks the peak while the service takes the load, and while it recovers from `kill -9`.
     async fn check(self) {
         let flags = ["--memory-mb", &self.memory_mb.to_string()];
-        let mut node = Node::start(&flags);
+        let mut node = Node::start_with_many_cores(&flags);
         for first in (0..self.ids).step_by(PER_POST as usize) {
             let lines = String::from_iter((first..first + PER_POST).map(|id| self.line(id)));
             let request = node.request(Method::POST, self.path()).body(lines);
@@ -116,7 +120,11 @@ fn the_manual_has_the_numbers_that_are_measured() {
     let words = memory.split(|character: char| !character.is_ascii_digit() && character != '.');
     let numbers = Vec::from_iter(words.filter_map(|word| word.parse::<f64>().ok()));
     assert_eq!(numbers[..2], [BASE_MIB as f64, BYTES_PER_KEY]);
-    for number in [BYTES_PER_KEY_OF_MANY_TENANTS, COMMIT_KB_PER_READING] {
+    for number in [
+        BYTES_PER_KEY_OF_MANY_TENANTS,
+        COMMIT_KB_PER_READING,
+        PARSED_KB_PER_READING,
+    ] {
         assert!(numbers.contains(&number), "docs/sizing.md lacks {number}");
     }
 }
@@ -149,7 +157,7 @@ async fn memory_is_within_the_formula_for_events_and_readings() {
 async fn one_post_that_voids_many_wide_readings_stays_within_the_formula() {
     const IDS: u64 = 5_000;
     let flags = ["--memory-mb", "16"];
-    let mut node = Node::start(&flags);
+    let mut node = Node::start_with_many_cores(&flags);
     let wide = |id: u64| {
         let values = (0..16).map(|at| (format!("meter_{at}"), json!(id + at)));
         let text = |at| json!(format!("{:x<128}", (id + at) % 5));
@@ -174,4 +182,39 @@ async fn one_post_that_voids_many_wide_readings_stays_within_the_formula() {
     let sum = node.get("/items/a/meters/meter_0?from=2025-05-01").await;
     assert_eq!(sum.json["total"], "0");
     load.assert_peak(&node, "recovery");
+}
+
+/// Many threads receive and parse these posts, and each could keep what it has freed.
+#[tokio::test]
+async fn a_backfill_by_many_senders_stays_within_the_formula() {
+    const SENDERS: usize = 24;
+    const BUDGETS_MIB: u64 = 32 + 8;
+    let node = Node::start_with_many_cores(&[
+        "--bodies-bytes-max=32MiB",
+        "--waiting-bytes-max=8MiB",
+        "--memory-mb=8",
+        "--accept-timeout-ms=30000",
+    ]);
+    let load = Load {
+        kind: Kind::Readings,
+        memory_mb: 8,
+        ids: PER_POST,
+        tenants: 10,
+    };
+    let body = bytes::Bytes::from(String::from_iter((0..load.ids).map(|id| load.line(id))));
+    let send = async || {
+        let request = node.request(Method::POST, load.path()).body(body.clone());
+        let request = request.header("Content-Type", "application/x-ndjson");
+        (request.send().await).is_ok_and(|answer| answer.status() == 200)
+    };
+    for _ in 0..3 {
+        // The posts that exceed the budgets are refused.
+        let accepted = join_all((0..SENDERS).map(|_| send())).await;
+        assert!(accepted.contains(&true));
+    }
+    let parsed = PARSED_POSTS * PER_POST * (PARSED_KB_PER_READING * 1_000.0) as u64;
+    let most = load.bytes_max() + BUDGETS_MIB * MIB + parsed;
+    let peak = PROGRAM_BYTES + node.peak_anonymous_bytes();
+    eprintln!("{} of {} MiB", peak / MIB, most / MIB);
+    assert!(peak <= most, "{} of {} MiB", peak / MIB, most / MIB);
 }

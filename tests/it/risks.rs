@@ -16,7 +16,7 @@ async fn risk_1_memory_does_not_grow_with_items() {
     } else {
         (400_000, 2_400_000)
     };
-    let node = Node::start(&["--memory-mb", "8"]);
+    let node = Node::start_with_many_cores(&["--memory-mb", "8"]);
     let mut posted = 0;
     let mut resident_before = 0;
     while posted < total {

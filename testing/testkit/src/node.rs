@@ -63,6 +63,7 @@ pub struct Node {
     /// The directory of the logs, and of the data if the node has no other directory.
     dirs: Vec<TempDir>,
     http: reqwest::Client,
+    restart_env: &'static [(&'static str, &'static str)],
 }
 
 impl Node {
@@ -71,6 +72,15 @@ impl Node {
         let dir = tempfile::tempdir().expect("a directory");
         let data_dir = dir.path().join("data");
         Self::start_by(headcount(), &data_dir, flags, dir)
+    }
+
+    /// The same with [`process::MANY_CORES`], which also applies after a restart.
+    pub fn start_with_many_cores(flags: &[&str]) -> Self {
+        let (dir, mut command) = (tempfile::tempdir().expect("a directory"), headcount());
+        command.envs(process::MANY_CORES);
+        let mut node = Self::start_by(command, &dir.path().join("data"), flags, dir);
+        node.restart_env = &process::MANY_CORES;
+        node
     }
 
     /// Starts a node with an existing data directory and waits until it listens.
@@ -121,6 +131,7 @@ impl Node {
             data_dir: data_dir.to_owned(),
             dirs: vec![dir],
             http: client.build().expect("a client"),
+            restart_env: &[],
         }
     }
 
@@ -137,7 +148,10 @@ impl Node {
         if self.runs() {
             self.kill();
         }
-        let mut next = Self::start_in(&self.data_dir, flags);
+        let mut command = headcount();
+        command.envs(self.restart_env.iter().copied());
+        let mut next = Self::start_with(command, &self.data_dir, flags);
+        next.restart_env = self.restart_env;
         next.dirs.append(&mut self.dirs);
         *self = next;
     }

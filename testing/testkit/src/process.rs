@@ -17,6 +17,11 @@ use rustix::process::Signal;
 use crate::reaper;
 use crate::wait::{TEST_TIMEOUT, until_blocking};
 
+/// The environment that gives a process the worker threads and glibc arenas of a host with 32
+/// cores. Tests of memory use it, because memory must not depend on the machine that runs them.
+pub const MANY_CORES: [(&str, &str); 2] =
+    [("TOKIO_WORKER_THREADS", "32"), ("MALLOC_ARENA_MAX", "256")];
+
 /// `program` without Headcount's settings from the environment.
 pub fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);

@@ -62,7 +62,7 @@ async fn a_byte_order_mark_is_skipped_and_places_are_of_the_body() {
 
 #[tokio::test]
 async fn packed_bodies_are_read_and_bounded() {
-    let node = Node::start(&["--body-bytes-max", "100000"]);
+    let node = Node::start_with_many_cores(&["--body-bytes-max", "100000"]);
     let many = serde_json::to_vec(&items("z", 0, 1_000)).expect("JSON");
     let zipped = gzip(&many);
     let answer = post(

@@ -224,7 +224,7 @@ async fn a_good_client_is_served_beside_a_thousand_hostile_ones() {
 
 /// Starts a service, and checks it beside one kind of hostile clients.
 async fn withstand(kind: usize, name: &str) {
-    let node = Node::start(&[]);
+    let node = Node::start_with_many_cores(&[]);
     let address = node.url().trim_start_matches("http://").parse();
     let client = |kept| {
         let client = client_builder().local_address(GOOD);

@@ -195,7 +195,7 @@ fn a_silent_connection_is_closed_long_before_an_idle_one() {
 
 #[test]
 fn connections_keep_no_memory_for_huge_heads() {
-    let node = Node::start(&["--idle-timeout-ms=600000"]);
+    let node = Node::start_with_many_cores(&["--idle-timeout-ms=600000"]);
     let (before, long) = (node.resident_bytes(), "x".repeat(380_000));
     let head = format!("GET /healthz HTTP/1.1\r\nHost: localhost\r\nX-Long: {long}\r\n\r\n");
     let stay = |_| {

@@ -211,6 +211,9 @@ impl Cluster {
         if self.setup.short_timers {
             command.env(headcount_runtime::timers::SHORT_VARIABLE, "1");
         }
+        if self.setup.many_cores {
+            command.envs(crate::process::MANY_CORES);
+        }
         if self.setup.address_files {
             let urls: Vec<String> = self.urls_by(links).collect();
             let file = self

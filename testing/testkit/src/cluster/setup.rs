@@ -35,6 +35,7 @@ pub struct Setup {
     /// The program of another release, with which all nodes start.
     pub program: Option<PathBuf>,
     pub(super) short_timers: bool,
+    pub(super) many_cores: bool,
 }
 
 impl Default for Setup {
@@ -66,6 +67,7 @@ impl Setup {
             division: Vec::new(),
             program: None,
             short_timers: false,
+            many_cores: false,
         }
     }
 
@@ -80,6 +82,12 @@ impl Setup {
 
     pub fn flags(mut self, flags: &[&str]) -> Self {
         self.flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
+        self
+    }
+
+    /// Starts all nodes with [`crate::process::MANY_CORES`].
+    pub fn many_cores(mut self) -> Self {
+        self.many_cores = true;
         self
     }
 

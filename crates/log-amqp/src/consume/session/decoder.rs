@@ -2,7 +2,7 @@
 //!
 //! Invariant: one thread allocates all large batches, however many workers the runtime has. glibc
 //! keeps freed memory in the allocating thread's arena, and a session moves between workers, so
-//! otherwise every worker's arena would grow to the size of the buffered batches.
+//! otherwise each of the four arenas would grow. A backlog then takes twice the memory.
 
 use std::panic::{catch_unwind, resume_unwind};
 use std::sync::OnceLock;
