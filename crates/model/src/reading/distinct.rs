@@ -76,15 +76,6 @@ impl Member {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ValueSet(Arc<Vec<Member>>);
 
-/// A large set reserves its maximum size up front. Untouched pages cost nothing, and glibc returns
-/// a freed block above 32 MiB to the system, whereas each thread's arena would keep smaller blocks.
-fn capacity_for(members: usize) -> usize {
-    match members {
-        ..=DISTINCT_BATCH_MAX => members,
-        _ => members.max(DISTINCT_PAIRS_MAX + DISTINCT_BATCH_MAX),
-    }
-}
-
 fn remove_redundant(members: &mut Vec<Member>) {
     members.dedup_by(|next, kept| {
         next == kept || next.group().is_none() && next.pair() == kept.pair()
@@ -107,13 +98,13 @@ impl ValueSet {
     pub(crate) fn extend(&mut self, added: impl ExactSizeIterator<Item = Member>) {
         let members = Arc::make_mut(&mut self.0);
         let sorted = members.len();
-        members.reserve_exact(capacity_for(sorted + added.len()) - sorted);
+        members.reserve_exact(added.len());
         members.extend(added);
         members[sorted..].sort_unstable();
         // The stable sort finds the two sorted runs, and merges them.
         members.sort();
         remove_redundant(members);
-        members.shrink_to(capacity_for(members.len()));
+        members.shrink_to_fit();
     }
 
     /// Renumbers the groups. `new_index` must ascend, and may be `None` only for the last groups.
@@ -169,9 +160,8 @@ impl ValueSet {
 
     /// Parses the output of [`fmt::Display`].
     pub(crate) fn read(text: &str) -> Option<Self> {
-        let mut members = Vec::with_capacity(capacity_for(
-            BASE64_NOPAD.decode_len(text.len()).ok()? / MEMBER_BYTES,
-        ));
+        let mut members =
+            Vec::with_capacity(BASE64_NOPAD.decode_len(text.len()).ok()? / MEMBER_BYTES);
         for part in text
             .as_bytes()
             .chunks(BASE64_NOPAD.encode_len(TEXT_MEMBERS * MEMBER_BYTES))
