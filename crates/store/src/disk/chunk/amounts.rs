@@ -64,11 +64,19 @@ pub(crate) fn split_off<'b>(bytes: &mut &'b [u8], count: usize) -> Option<&'b [u
     bytes.split_off(..length(bytes, count)?)
 }
 
+/// Decodes the amount with this index, and advances past it; `None` if there are fewer.
+#[inline]
+pub(crate) fn take_nth(bytes: &mut &[u8], index: usize) -> Option<Decimal> {
+    let mut cursor = Cursor::new(&bytes[length(bytes, index)?..]);
+    let amount = take(&mut cursor)?;
+    *bytes = cursor.take(cursor.remaining())?;
+    Some(amount)
+}
+
 /// The amount with this index; 0 if the bytes are damaged.
 #[inline]
-pub(crate) fn nth(bytes: &[u8], index: usize) -> Decimal {
-    let found = length(bytes, index).and_then(|at| take(&mut Cursor::new(&bytes[at..])));
-    found.unwrap_or_default()
+pub(crate) fn nth(mut bytes: &[u8], index: usize) -> Decimal {
+    take_nth(&mut bytes, index).unwrap_or_default()
 }
 
 #[inline]

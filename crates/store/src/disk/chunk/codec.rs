@@ -312,7 +312,9 @@ mod tests {
         prop_oneof![9 => version, 1 => Just(Version::void())]
     }
 
-    fn rows_of(rows: &Projection) -> Vec<(u64, i64, bool, Decimal, Vec<String>)> {
+    type ProjectedRow = (u64, i64, [bool; 2], Decimal, Vec<String>);
+
+    fn rows_of(rows: &Projection) -> Vec<ProjectedRow> {
         let row = |at| {
             let texts = rows
                 .dimensions
@@ -322,8 +324,8 @@ mod tests {
             (
                 rows.times_ms[at],
                 rows.counts[at],
-                rows.has_meter[at],
-                rows.values[at],
+                [rows.has_meter[at], rows.matches[at]],
+                rows.values.get(at).copied().unwrap_or_default(),
                 texts,
             )
         };
@@ -348,8 +350,10 @@ mod tests {
             prop_assert!(decoded.rows().eq(chunk.rows()));
             let versions = decoded.rows().map(|row| row.version());
             prop_assert!(versions.eq(rows.into_iter().map(|row| row.0)));
-            for field in [Field::Value, Field::Digest] {
-                let wanted = Wanted { meter: "b", names: vec!["e", "f", "d"], field: Some(field) };
+            let lacks_e = vec![(0, [""].into())];
+            let (value, digest) = (Some(Field::Value), Some(Field::Digest));
+            for (field, filter) in [(value, vec![]), (value, lacks_e), (digest, vec![])] {
+                let wanted = Wanted { meter: "b", names: vec!["e", "f", "d"], filter, field };
                 let projected = wanted.decode(&bytes, Kind::Line).expect("decoded");
                 prop_assert_eq!(rows_of(&projected), rows_of(&wanted.project(&chunk, Kind::Line)));
                 let mut damaged = bytes.clone();

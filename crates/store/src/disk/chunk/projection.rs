@@ -1,6 +1,10 @@
 //! A projection: the columns of a chunk that one query needs.
 //!
 //! Invariant: a chunk gives the same rows whether it is projected from memory or from disk.
+//!
+//! The filter is tested first, once per dictionary entry, and only matching rows get their amounts.
+
+use hashbrown::HashSet;
 
 use super::codec::{Columns, Decoder, FixedColumns, decode_dimension, is_legacy};
 use super::dimensions::{Column, Schema};
@@ -16,6 +20,8 @@ pub(crate) struct Wanted<'q> {
     pub(crate) meter: &'q str,
     /// The dimensions, each once.
     pub(crate) names: Vec<&'q str>,
+    /// The allowed texts of some dimensions, which are given as indexes of `names`.
+    pub(crate) filter: Vec<(usize, HashSet<&'q str>)>,
     /// What to put into [`Projection::values`], if anything.
     pub(crate) field: Option<Field>,
 }
@@ -72,7 +78,10 @@ pub(crate) struct Projection {
     revisions: Vec<u64>,
     pub(crate) counts: Vec<i64>,
     pub(crate) has_meter: Vec<bool>,
-    /// Empty if no field is wanted. A negative line has the value of the line that it cancels.
+    /// Whether the row has the meter and passes the filter.
+    pub(crate) matches: Vec<bool>,
+    /// Ends at the last row that [has a value](Self::has_value), and is 0 for the other rows. A
+    /// negative line has the value of the line that it cancels.
     pub(crate) values: Vec<Decimal>,
     /// In the order of [`Wanted::names`].
     pub(crate) dimensions: Vec<Dimension>,
@@ -82,6 +91,13 @@ impl Projection {
     #[inline]
     pub(crate) fn len(&self) -> usize {
         self.times_ms.len()
+    }
+
+    /// Whether a query can use the row's amount. A summary that lacks a wanted dimension is useless.
+    #[inline]
+    fn has_value(&self, at: usize) -> bool {
+        let is_dropped = |dimension: &Dimension| dimension.is_dropped(at);
+        self.matches[at] && (self.kind != Kind::Summary || !self.dimensions.iter().any(is_dropped))
     }
 
     /// The stretch of a summary row.
@@ -108,35 +124,58 @@ impl Wanted<'_> {
             .collect()
     }
 
+    /// Computes [`Projection::matches`].
+    fn matches(&self, has_meter: &[bool], dimensions: &[Dimension]) -> Vec<bool> {
+        let mut matches = has_meter.to_vec();
+        for (column, allowed) in &self.filter {
+            let Dimension { texts, codes } = &dimensions[*column];
+            let passes: Vec<_> = texts.iter().map(|text| allowed.contains(text)).collect();
+            for (matches, code) in matches.iter_mut().zip(codes) {
+                *matches &= passes[*code];
+            }
+        }
+        matches
+    }
+
+    /// The length of [`Projection::values`].
+    fn valued_rows(&self, rows: &Projection) -> usize {
+        let last = |_| (0..rows.len()).rfind(|at| rows.has_value(*at));
+        self.field.and_then(last).map_or(0, |last| last + 1)
+    }
+
     /// Projects a chunk in memory.
     pub(crate) fn project(&self, chunk: &Chunk, kind: Kind) -> Projection {
         let (slots, indexes) = (chunk.slots.iter(), self.indexes(chunk.shapes(), kind));
+        let has_meter = slots
+            .clone()
+            .map(|slot| indexes[slot.shape as usize].is_some());
+        let has_meter: Vec<_> = has_meter.collect();
+        let dimensions = self.names.iter().map(|name| dimension_of(chunk, name));
+        let dimensions: Vec<_> = dimensions.collect();
+        let mut rows = Projection {
+            kind,
+            times_ms: slots.clone().map(|slot| slot.time_ms).collect(),
+            revisions: slots.clone().map(|slot| slot.revision).collect(),
+            counts: slots.map(|slot| slot.count).collect(),
+            matches: self.matches(&has_meter, &dimensions),
+            has_meter,
+            values: Vec::new(),
+            dimensions,
+        };
         let mut hasher = self.hashes_rows(kind).then(EntryHasher::default);
         let value = |at: usize| {
-            let (row, index) = (chunk.row(at), indexes[chunk.slots[at].shape as usize]);
-            let value = amounts::nth(row.amounts, index?);
+            let index = indexes[chunk.slots[at].shape as usize].filter(|_| rows.has_value(at))?;
+            let row = chunk.row(at);
+            let value = amounts::nth(row.amounts, index);
             Some(hasher.as_mut().map_or(value, |hasher| {
                 let dimensions = names_of(row.shape).zip(texts_in(row.texts));
                 hasher.start(row.id, (row.revision, row.time_ms), dimensions);
                 hasher.digest(value).into()
             }))
         };
-        let valued = 0..self.field.map_or(0, |_| chunk.len());
-        Projection {
-            kind,
-            times_ms: slots.clone().map(|slot| slot.time_ms).collect(),
-            revisions: slots.clone().map(|slot| slot.revision).collect(),
-            counts: slots.clone().map(|slot| slot.count).collect(),
-            has_meter: slots
-                .map(|slot| indexes[slot.shape as usize].is_some())
-                .collect(),
-            values: valued.map(value).map(Option::unwrap_or_default).collect(),
-            dimensions: self
-                .names
-                .iter()
-                .map(|name| dimension_of(chunk, name))
-                .collect(),
-        }
+        let values = (0..self.valued_rows(&rows)).map(value);
+        rows.values = values.map(Option::unwrap_or_default).collect();
+        rows
     }
 
     fn take_dimensions(
@@ -204,28 +243,35 @@ impl Decoder for Wanted<'_> {
         }
         let cursor = &mut Cursor::new(bytes);
         let fixed = FixedColumns::take(cursor, kind)?;
-        let (indexes, mut values) = (self.indexes(fixed.shapes.iter(), kind), Vec::new());
-        if self.field.is_some() {
-            let (mut packed, amounts_per_row) = (fixed.amounts, fixed.amounts_per_row(kind));
-            values.reserve_exact(fixed.shape_of.len());
-            for &shape in &fixed.shape_of {
-                let row = amounts::split_off(&mut packed, amounts_per_row[shape])?;
-                values.push(indexes[shape].map_or(Decimal::ZERO, |index| amounts::nth(row, index)));
-            }
-        }
-        Some(Projection {
+        let indexes = self.indexes(fixed.shapes.iter(), kind);
+        let has_meter = fixed.shape_of.iter().map(|shape| indexes[*shape].is_some());
+        let has_meter: Vec<_> = has_meter.collect();
+        let dimensions = self.take_dimensions(cursor, &fixed)?;
+        let amounts_per_row = fixed.amounts_per_row(kind);
+        let mut rows = Projection {
             kind,
-            dimensions: self.take_dimensions(cursor, &fixed)?,
-            has_meter: fixed
-                .shape_of
-                .iter()
-                .map(|shape| indexes[*shape].is_some())
-                .collect(),
+            matches: self.matches(&has_meter, &dimensions),
+            has_meter,
+            dimensions,
             times_ms: fixed.times_ms,
             revisions: fixed.revisions,
             counts: fixed.counts,
-            values,
-        })
+            values: Vec::new(),
+        };
+        let shapes = &fixed.shape_of[..self.valued_rows(&rows)];
+        rows.values.reserve_exact(shapes.len());
+        let (mut packed, mut skipped) = (fixed.amounts, 0);
+        for (at, &shape) in shapes.iter().enumerate() {
+            if let Some(index) = indexes[shape].filter(|_| rows.has_value(at)) {
+                rows.values
+                    .push(amounts::take_nth(&mut packed, skipped + index)?);
+                skipped = amounts_per_row[shape] - index - 1;
+            } else {
+                rows.values.push(Decimal::ZERO);
+                skipped += amounts_per_row[shape];
+            }
+        }
+        Some(rows)
     }
 
     fn convert(&self, chunk: Chunk, kind: Kind) -> Projection {

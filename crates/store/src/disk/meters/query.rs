@@ -1,9 +1,8 @@
 //! A meter's query, prepared for projections (the decoded columns of a chunk): which rows it
 //! selects, and their buckets and groups.
 //!
-//! Invariant: a text is compared once per dictionary entry. Rows are filtered and grouped by codes.
+//! Invariant: rows are grouped by dictionary codes, without comparing their texts.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 
 use hashbrown::HashMap;
@@ -28,7 +27,6 @@ pub(super) struct Query<'q> {
     pub(super) counted: Option<usize>,
     boundaries_ms: Vec<u64>,
     by: Vec<usize>,
-    filter: Vec<(usize, &'q BTreeSet<String>)>,
 }
 
 impl<'q> Query<'q> {
@@ -53,13 +51,11 @@ impl<'q> Query<'q> {
             asked,
             counted: asked.distinct.as_ref().map(|of| column(&of.name)),
             by: asked.by.iter().map(&mut column).collect(),
-            filter: asked
-                .filter
-                .iter()
-                .map(|(name, texts)| (column(name), texts))
-                .collect(),
             wanted: Wanted {
                 meter: &asked.meter,
+                filter: (asked.filter.iter())
+                    .map(|(name, texts)| (column(name), texts.iter().map(String::as_str).collect()))
+                    .collect(),
                 names,
                 field,
             },
@@ -90,7 +86,7 @@ impl<'q> Query<'q> {
         let mut columns = self
             .by
             .iter()
-            .chain(self.filter.iter().map(|(column, _)| column));
+            .chain(self.wanted.filter.iter().map(|(column, _)| column));
         let has_column = |column: &usize| {
             let is_dropped =
                 |at: usize| summaries.has_meter[at] && summaries.dimensions[*column].is_dropped(at);
@@ -106,11 +102,11 @@ impl<'q> Query<'q> {
         stretch.first_ms.max(start)..stretch.last_ms.saturating_add(1).min(end)
     }
 
-    /// The lines within `times`, a subrange of the period. The lines may be unsorted.
+    /// The matching lines within `times`, a subrange of the period. The lines may be unsorted.
     pub(super) fn rows_within(&self, lines: &Projection, times: &Range<u64>) -> Vec<Row> {
         let (mut rows, mut bucket, mut bucket_times) = (Vec::with_capacity(lines.len()), 0, 0..0);
         for (at, time_ms) in lines.times_ms.iter().enumerate() {
-            if times.contains(time_ms) {
+            if lines.matches[at] && times.contains(time_ms) {
                 if !bucket_times.contains(time_ms) {
                     (bucket, bucket_times) = self.bucket(*time_ms).unwrap_or_default();
                 }
@@ -118,21 +114,6 @@ impl<'q> Query<'q> {
             }
         }
         rows
-    }
-
-    /// Keeps the rows that have the meter and pass the filter.
-    pub(super) fn retain_matching(&self, projection: &Projection, rows: &mut Vec<Row>) {
-        if projection.has_meter.contains(&false) {
-            rows.retain(|row| projection.has_meter[row.at]);
-        }
-        for (column, wanted) in &self.filter {
-            let dimension = &projection.dimensions[*column];
-            let mut passes = vec![None; dimension.texts.len()];
-            rows.retain(|row| {
-                let passes = &mut passes[dimension.codes[row.at]];
-                *passes.get_or_insert_with(|| wanted.contains(dimension.text(row.at)))
-            });
-        }
     }
 
     /// A small number for each row, and a bound of these numbers. Rows with equal numbers are in

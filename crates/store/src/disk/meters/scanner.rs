@@ -127,8 +127,7 @@ struct Pass<'p> {
 }
 
 impl Pass<'_> {
-    fn visit_matching(&mut self, projection: &Projection, mut rows: Vec<Row>) -> Result<(), Stop> {
-        self.query.retain_matching(projection, &mut rows);
+    fn visit_rows(&mut self, projection: &Projection, rows: Vec<Row>) -> Result<(), Stop> {
         if !rows.is_empty() {
             (self.visit)(projection, rows)?;
         }
@@ -137,7 +136,7 @@ impl Pass<'_> {
 
     fn read_chunk(&mut self, lines: &Chunk, times: &Range<u64>) -> Result<(), Stop> {
         let lines = self.query.wanted.project(lines, Kind::Line);
-        self.visit_matching(&lines, self.query.rows_within(&lines, times))
+        self.visit_rows(&lines, self.query.rows_within(&lines, times))
     }
 
     /// Visits the summaries that can stand for their lines. Returns the time ranges whose lines
@@ -159,7 +158,8 @@ impl Pass<'_> {
                 None => unsummed.push(times),
             }
         }
-        self.visit_matching(summaries, selected)?;
+        selected.retain(|row| summaries.matches[row.at]);
+        self.visit_rows(summaries, selected)?;
         Ok(unsummed)
     }
 
@@ -202,7 +202,7 @@ impl Pass<'_> {
     ) -> Result<(), Stop> {
         let mut next = reader.seek(self.tenant, SortKey::first_at(times.start))?;
         while let Some(lines) = next.take() {
-            self.visit_matching(&lines, self.query.rows_within(&lines, times))?;
+            self.visit_rows(&lines, self.query.rows_within(&lines, times))?;
             if lines.times_ms.last() < Some(&times.end) {
                 next = reader.next()?;
             }
