@@ -37,6 +37,21 @@ fn cell_of(aggregate: Aggregate, rows: &Projection, at: usize) -> Cell {
 /// for its group.
 fn add_rows(query: &Query<'_>, projection: &Projection, rows: &[Row], groups: &mut Groups) {
     let (aggregate, (codes, bound)) = (groups.aggregate, query.group_codes(projection, rows));
+    if bound > rows.len() {
+        // The codes hardly repeat.
+        for &Row { at, bucket } in rows {
+            let (count, cell) = (projection.counts[at], cell_of(aggregate, projection, at));
+            groups.add(
+                query.group_of(projection, at),
+                &Addend {
+                    bucket,
+                    count,
+                    cell,
+                },
+            );
+        }
+        return;
+    }
     // For each code: one of its rows, and the subtotal of its current bucket.
     let mut subtotals = vec![None::<(usize, Addend)>; bound];
     let mut flush = |(at, addend)| groups.add(query.group_of(projection, at), &addend);

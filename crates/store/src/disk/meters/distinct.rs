@@ -2,8 +2,8 @@
 //!
 //! Invariant: the set exceeds its limit by at most one batch, and the scan stops there.
 //!
-//! Most values repeat, so a batch removes duplicates by their text before anything is hashed or
-//! sorted.
+//! Most values repeat, so a batch removes duplicates by dictionary code and by text before
+//! anything is hashed or sorted.
 
 use std::hash::BuildHasher;
 use std::ops::Range;
@@ -48,13 +48,15 @@ struct Batch {
 
 impl Batch {
     #[inline]
-    fn add(&mut self, text: &str, bucket: usize, group: Option<usize>) {
+    fn add(&mut self, text: &str, cell: (u16, Option<u16>)) {
+        if text.is_empty() {
+            return;
+        }
         let Self {
             texts,
             table,
             hasher,
         } = self;
-        let cell = (bucket as u16, group.map(|index| index as u16));
         let is_same = |known: &Occurrence| known.key(texts) == (text, cell);
         let rehash = |known: &Occurrence| hasher.hash_one(known.key(texts));
         if let Entry::Vacant(slot) = table.entry(hasher.hash_one((text, cell)), is_same, rehash) {
@@ -115,11 +117,18 @@ pub(super) fn collect(
         return Ok(fit);
     };
     let scanned = scanner.scan_live(tenant, Access::Lines, &mut |lines, rows| {
+        let values = &lines.dimensions[counted];
+        // For each dictionary code, the cell in which the value was last added.
+        let mut added = vec![None; values.texts.len()];
         for (row, group) in rows.iter().zip(groups_of(query, lines, &rows, cells)) {
-            match lines.dimensions[counted].text(row.at) {
-                "" => {}
-                text => batch.add(text, row.bucket, group),
+            let cell = (row.bucket as u16, group.map(|index| index as u16));
+            if added[values.codes[row.at]].replace(cell) != Some(cell) {
+                batch.add(values.text(row.at), cell);
             }
+        }
+        // Without groups, each occurrence is a member, so nothing need be hashed to see an overflow.
+        if cells.groups.is_empty() && batch.table.len() > members_max {
+            return Err(Stop::Overflow);
         }
         if batch.is_full(members_max) {
             fit = fit.min(cells.add_values(&batch.take_members(), members_max));

@@ -1,10 +1,10 @@
 //! Group-by state for one tenant: its time buckets overall, and for the groups with the lowest
 //! keys.
 //!
-//! Invariant: at most `groups_max` groups are held. An evicted group never returns, because once
-//! the map is full its greatest key only decreases.
+//! Invariant: at most half as many groups again as `groups_max` are held. An evicted group never
+//! returns, because the greatest admitted key only decreases.
 
-use std::collections::BTreeMap;
+use hashbrown::HashMap;
 
 use headcount_model::{Aggregate, Cell, GroupKey, PageOf};
 
@@ -17,20 +17,27 @@ pub(super) struct Addend {
     pub(super) cell: Cell,
 }
 
+impl Addend {
+    #[inline]
+    fn add_to(&self, cells: &mut [Cell], aggregate: Aggregate) {
+        cells[self.bucket] = aggregate.of_both(cells[self.bucket], self.cell);
+    }
+}
+
 struct Group {
     count: i64,
     cells: Vec<Cell>,
 }
 
-/// See the module documentation. A group's key is its dimension values joined by NUL, so keys sort
-/// like tuples of the values.
+/// A group's key is its dimension values joined by NUL, so keys sort like tuples of the values.
 pub(super) struct Groups {
     pub(super) aggregate: Aggregate,
     pub(super) buckets: Vec<Cell>,
-    groups: BTreeMap<String, Group>,
+    groups: HashMap<String, Group>,
     groups_max: usize,
     after: Option<String>,
-    has_more: bool,
+    /// The greatest key that is admitted, once groups were evicted.
+    last: Option<String>,
     key: String,
 }
 
@@ -40,41 +47,54 @@ impl Groups {
         Self {
             aggregate: asked.aggregate,
             buckets: vec![None; asked.period.buckets()],
-            groups: BTreeMap::new(),
+            groups: HashMap::new(),
             groups_max,
             after: after.map(|dimensions| dimensions.join("\0")),
-            has_more: false,
+            last: None,
             key: String::new(),
         }
     }
 
+    /// Adds to the tenant's buckets and, if there are dimensions, to their group.
     #[inline]
     pub(super) fn add<'t>(&mut self, dimensions: impl Iterator<Item = &'t str>, addend: &Addend) {
-        let add = |cells: &mut [Cell]| {
-            let cell = &mut cells[addend.bucket];
-            *cell = self.aggregate.of_both(*cell, addend.cell);
-        };
-        add(&mut self.buckets);
-        self.key.clear();
-        self.key.extend(dimensions.flat_map(|text| [text, "\0"]));
-        let is_grouped = self.key.pop().is_some();
-        if !is_grouped || self.after.as_ref() >= Some(&self.key) {
+        addend.add_to(&mut self.buckets, self.aggregate);
+        let mut key = std::mem::take(&mut self.key);
+        key.clear();
+        for text in dimensions {
+            key.push_str(text);
+            key.push('\0');
+        }
+        if key.pop().is_some() {
+            self.add_to_group(&key, addend);
+        }
+        self.key = key;
+    }
+
+    #[inline]
+    fn add_to_group(&mut self, key: &str, addend: &Addend) {
+        let is_evicted = self.last.as_deref().is_some_and(|last| key > last);
+        if is_evicted || self.after.as_deref() >= Some(key) {
             return;
         }
-        let is_full = self.groups.len() >= self.groups_max;
-        if is_full && self.groups.keys().next_back() < Some(&self.key) {
-            self.has_more = true;
-        } else if let Some(group) = self.groups.get_mut(&self.key) {
-            group.count = group.count.wrapping_add(addend.count);
-            add(&mut group.cells);
-        } else {
-            if is_full {
-                self.has_more = true;
-                self.groups.pop_last();
-            }
-            let (count, mut cells) = (addend.count, vec![None; self.buckets.len()]);
-            add(&mut cells);
-            self.groups.insert(self.key.clone(), Group { count, cells });
+        let group = self.groups.entry_ref(key).or_insert_with(|| Group {
+            count: 0,
+            cells: vec![None; self.buckets.len()],
+        });
+        group.count = group.count.wrapping_add(addend.count);
+        addend.add_to(&mut group.cells, self.aggregate);
+        if self.groups.len() > self.groups_max + self.groups_max / 2 {
+            self.evict();
+        }
+    }
+
+    /// Keeps the first `groups_max` groups. Evicting in bulk spares each row an ordered map.
+    fn evict(&mut self) {
+        if self.groups.len() > self.groups_max {
+            let mut keys: Vec<_> = self.groups.keys().collect();
+            let last = keys.select_nth_unstable(self.groups_max - 1).1.clone();
+            self.groups.retain(|key, _| *key <= last);
+            self.last = Some(last);
         }
     }
 
@@ -84,12 +104,19 @@ impl Groups {
         &mut self,
         found: &mut Vec<(GroupKey, Vec<Cell>)>,
     ) -> Option<GroupKey> {
-        let split = |key: &String| Vec::from_iter(key.split('\0').map(str::to_owned));
-        let last = self.groups.keys().next_back().filter(|_| self.has_more);
-        let last = last.map(split);
-        let groups = std::mem::take(&mut self.groups).into_iter();
-        let counting = groups.filter(|(_, group)| group.count != 0);
-        found.extend(counting.map(|(key, group)| (split(&key), group.cells)));
-        last
+        self.evict();
+        let counting = self.groups.drain().filter(|(_, group)| group.count != 0);
+        let mut groups: Vec<_> = counting.collect();
+        groups.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+        found.extend((groups.into_iter()).map(|(key, group)| (split(key), group.cells)));
+        self.last.take().map(split)
+    }
+}
+
+fn split(key: String) -> GroupKey {
+    if key.contains('\0') {
+        key.split('\0').map(str::to_owned).collect()
+    } else {
+        vec![key]
     }
 }
