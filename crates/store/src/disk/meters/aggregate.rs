@@ -104,11 +104,14 @@ pub(super) fn read(
         match query.asked.aggregate {
             // A distinct count only finds its groups here.
             Aggregate::Distinct if query.asked.by.is_empty() => Ok(()),
-            Aggregate::Digest => {
-                scanner.scan(tenant, &|stretch| digest_access(query, stretch), add)
-            }
+            Aggregate::Digest => scanner.scan(
+                tenant,
+                &query.times_ms,
+                &|stretch, _| digest_access(query, stretch),
+                add,
+            ),
             Aggregate::Sum | Aggregate::Count | Aggregate::Distinct => {
-                scanner.scan(tenant, &|_| Access::Summary, add)
+                scanner.scan(tenant, &query.times_ms, &|_, _| Access::Summary, add)
             }
             Aggregate::Max => scanner.scan_live(tenant, Access::Summary, add),
             Aggregate::Latest => scanner.scan_live(tenant, Access::Lines, add),

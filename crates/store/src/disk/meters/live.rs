@@ -5,10 +5,12 @@
 //! one does not matter, since the query cannot tell them apart. So no ids are decoded.
 //!
 //! This is a hash anti-join. The first pass collects the negative lines, and skips the stretches
-//! whose summaries say that they have none. With too many negative lines, the lines are merged.
+//! whose summaries say that they have none. A negative line has the time of the line that it
+//! cancels, so a period with too many of them is joined in windows of time.
 
-use std::collections::{BTreeSet, HashMap};
-use std::fmt::Write;
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::ops::{Range, RangeInclusive};
 
 use super::query::Row;
 use super::scanner::{Access, Scanner, Visit};
@@ -16,93 +18,120 @@ use super::work::Stop;
 use crate::disk::chunk::Kind;
 use crate::disk::chunk::projection::Projection;
 use crate::disk::chunk::summary::Stretch;
-use headcount_model::{ItemHash, TenantName};
+use headcount_model::{Decimal, ItemHash, TenantName};
 
-/// The most different negative lines that are held, in under 1 MiB. Tests reach both paths.
-const NEGATIVES_MAX: usize = if cfg!(test) { 400 } else { 25_000 };
+/// The most different negative lines of a window, in about 1 MiB. Tests reach all paths.
+const NEGATIVES_MAX: usize = if cfg!(test) { 100 } else { 8_000 };
 
-/// The hash of a line's projected columns.
-fn fingerprint(lines: &Projection, at: usize, text: &mut String) -> ItemHash {
-    text.clear();
+/// A line's projected columns: its time, and its value with the hash of its dimensions. The second
+/// part is `None` only in the bounds of a range.
+type Fingerprint = (u64, Option<(Decimal, ItemHash)>);
+
+fn fingerprint(lines: &Projection, at: usize) -> Fingerprint {
+    let texts = lines.dimensions.iter().map(|dimension| dimension.text(at));
+    let texts: String = texts.flat_map(|text| [text, "\0"]).collect();
     let value = lines.values.get(at).copied().unwrap_or_default();
-    let _ = write!(text, "{}\0{value}", lines.times_ms[at]);
-    text.extend(
-        lines
-            .dimensions
-            .iter()
-            .flat_map(|dimension| ["\0", dimension.text(at)]),
-    );
-    ItemHash::of_id(text)
+    (lines.times_ms[at], Some((value, ItemHash::of_id(&texts))))
 }
 
-/// The times of `negatives` within the time range of a chunk.
-fn times_in(lines: &Projection, negatives: &BTreeSet<u64>) -> Vec<u64> {
-    let range = lines.times_ms.iter().min().zip(lines.times_ms.iter().max());
-    range
-        .into_iter()
-        .flat_map(|(first, last)| negatives.range(first..=last))
-        .copied()
-        .collect()
+/// The negative lines of a window, each with the number of lines that it has yet to cancel.
+#[derive(Default)]
+struct Negatives(BTreeMap<Fingerprint, Cell<u32>>);
+
+impl Negatives {
+    /// The times and values of the negative lines within `times`, ascending.
+    fn within(&self, times: RangeInclusive<u64>) -> impl Iterator<Item = (u64, Decimal)> {
+        let later = self.0.range((*times.start(), None)..);
+        later
+            .filter_map(|((time_ms, rest), _)| Some((*time_ms, rest.as_ref()?.0)))
+            .take_while(move |(time_ms, _)| times.contains(time_ms))
+    }
+
+    /// Removes the negative and the cancelled lines from `rows`.
+    fn retain_live(&self, lines: &Projection, rows: &mut Vec<Row>) {
+        let times = lines.times_ms.iter();
+        let Some((first, last)) = times.clone().min().zip(times.max()) else {
+            return;
+        };
+        let suspect: Vec<_> = (self.within(*first..=*last).map(|(time_ms, _)| time_ms)).collect();
+        let take_one = |left: &Cell<u32>| left.replace(left.get().saturating_sub(1)) > 0;
+        let is_cancelled = |at: usize| {
+            suspect.binary_search(&lines.times_ms[at]).is_ok()
+                && self.0.get(&fingerprint(lines, at)).is_some_and(take_one)
+        };
+        rows.retain(|row| lines.counts[row.at] > 0 && !is_cancelled(row.at));
+    }
 }
 
 impl Scanner<'_> {
-    /// Visits the live lines, in no order. `intact` is for stretches without cancelled lines.
+    /// Visits the live lines, in no order. With [`Access::Summary`], a summary stands for its lines
+    /// unless one of its maxima may be cancelled.
     pub(super) fn scan_live(
         &mut self,
         tenant: &TenantName,
         intact: Access,
         visit: Visit<'_>,
     ) -> Result<(), Stop> {
-        let (mut times, mut negatives) = (BTreeSet::new(), HashMap::<_, u32>::new());
-        let mut text = String::new();
-        let access = |stretch: Stretch| {
-            if stretch.is_positive {
+        let mut window = self.query.times_ms.clone();
+        while !window.is_empty() {
+            let negatives = self.collect_negatives(tenant, &mut window)?;
+            let access = |stretch: Stretch, maxima: &[Decimal]| {
+                let mut cancelled = negatives.within(stretch.first_ms..=stretch.last_ms);
+                if stretch.is_positive && !cancelled.any(|(_, value)| maxima.contains(&value)) {
+                    intact
+                } else {
+                    Access::Lines
+                }
+            };
+            if window.is_empty() {
+                // One millisecond alone has too many negative lines.
+                window.end += 1;
+                self.merge(tenant, &window, visit)?;
+            } else {
+                self.scan(tenant, &window, &access, &mut |lines, mut rows| {
+                    if lines.kind == Kind::Line && !negatives.0.is_empty() {
+                        negatives.retain_live(lines, &mut rows);
+                    }
+                    visit(lines, rows)
+                })?;
+            }
+            // A window that reached to the period's end would read all later summaries each time.
+            let end = window
+                .end
+                .saturating_add((window.end - window.start).saturating_mul(2));
+            window = window.end..end.min(self.query.times_ms.end);
+        }
+        Ok(())
+    }
+
+    /// Collects the negative lines of `window`, and shortens the window until they fit.
+    fn collect_negatives(
+        &mut self,
+        tenant: &TenantName,
+        window: &mut Range<u64>,
+    ) -> Result<Negatives, Stop> {
+        let (Negatives(mut found), end) = (Negatives::default(), Cell::new(window.end));
+        let access = |stretch: Stretch, _: &[Decimal]| {
+            if stretch.is_positive || stretch.first_ms >= end.get() {
                 Access::Skip
             } else {
                 Access::Lines
             }
         };
-        let collected = self.scan(tenant, &access, &mut |lines, rows| {
-            for Row { at, .. } in rows.into_iter().filter(|row| lines.counts[row.at] < 0) {
-                times.insert(lines.times_ms[at]);
-                *negatives
-                    .entry(fingerprint(lines, at, &mut text))
-                    .or_default() += 1;
+        self.scan(tenant, window, &access, &mut |lines, rows| {
+            for Row { at, .. } in rows {
+                if lines.counts[at] < 0 && lines.times_ms[at] < end.get() {
+                    *found.entry(fingerprint(lines, at)).or_default().get_mut() += 1;
+                }
             }
-            (negatives.len() <= NEGATIVES_MAX)
-                .then_some(())
-                .ok_or(Stop::Overflow)
-        });
-        match collected {
-            Err(Stop::Overflow) => return self.merge(tenant, visit),
-            collected => collected?,
-        }
-        let access = |stretch: Stretch| {
-            let mut cancelled = times.range(stretch.first_ms..=stretch.last_ms);
-            if stretch.is_positive && cancelled.next().is_none() {
-                intact
-            } else {
-                Access::Lines
+            while found.len() > NEGATIVES_MAX
+                && let Some(((time_ms, _), _)) = found.pop_last()
+            {
+                end.set(time_ms);
             }
-        };
-        self.scan(tenant, &access, &mut |lines, mut rows| {
-            if lines.kind == Kind::Line && !times.is_empty() {
-                let suspect = times_in(lines, &times);
-                let mut is_cancelled = |at: usize| {
-                    suspect.binary_search(&lines.times_ms[at]).is_ok()
-                        && take_one(negatives.get_mut(&fingerprint(lines, at, &mut text)))
-                };
-                rows.retain(|row| lines.counts[row.at] > 0 && !is_cancelled(row.at));
-            }
-            visit(lines, rows)
-        })
+            Ok(())
+        })?;
+        window.end = end.get();
+        Ok(Negatives(found))
     }
-}
-
-/// Decrements a count if it is above 0, and returns whether it was.
-fn take_one(count: Option<&mut u32>) -> bool {
-    count
-        .filter(|count| **count > 0)
-        .map(|count| *count -= 1)
-        .is_some()
 }

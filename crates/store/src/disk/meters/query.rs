@@ -8,7 +8,7 @@ use std::ops::Range;
 use hashbrown::HashMap;
 
 use crate::disk::chunk::projection::{Projection, Wanted};
-use crate::disk::chunk::summary::{Detail, Field, Stretch};
+use crate::disk::chunk::summary::{Detail, Field};
 use headcount_model::{Aggregate, PageOf};
 
 /// A selected row of a projection.
@@ -94,12 +94,6 @@ impl<'q> Query<'q> {
         };
         let fits = stretch.detail >= Detail::Meters && times.contains(&stretch.last_ms);
         (fits && columns.all(has_column)).then_some(bucket)
-    }
-
-    /// The intersection of a stretch with the period.
-    pub(super) fn times_of(&self, stretch: Stretch) -> Range<u64> {
-        let Range { start, end } = self.times_ms;
-        stretch.first_ms.max(start)..stretch.last_ms.saturating_add(1).min(end)
     }
 
     /// The matching lines within `times`, a subrange of the period. The lines may be unsorted.

@@ -15,7 +15,7 @@ use crate::disk::chunk::{Chunk, Kind, SortKey};
 use crate::disk::memtable::excerpt::{CHUNK_ROWS, Excerpt, LineChunk};
 use crate::disk::run::Run;
 use crate::disk::run::chunk_reader::ChunkReader;
-use headcount_model::{Order, TenantName};
+use headcount_model::{Decimal, Order, TenantName};
 
 /// About one chunk of lines.
 const BLOCKS_AHEAD: u64 = 2;
@@ -28,6 +28,9 @@ pub(super) enum Access {
     Summary,
     Lines,
 }
+
+/// Chooses the access to a stretch, given the values of its summary's rows.
+pub(super) type Choose<'c> = &'c dyn Fn(Stretch, &[Decimal]) -> Access;
 
 /// Takes the selected rows of a chunk of lines or summaries.
 pub(super) type Visit<'v> = &'v mut dyn FnMut(&Projection, Vec<Row>) -> Result<(), Stop>;
@@ -70,17 +73,19 @@ impl<'r> Scanner<'r> {
         }
     }
 
-    /// Visits lines of both signs, in no order.
+    /// Visits lines of both signs within `times`, a subrange of the period, in no order.
     pub(super) fn scan(
         &mut self,
         tenant: &TenantName,
-        access: &dyn Fn(Stretch) -> Access,
+        times: &Range<u64>,
+        access: Choose<'_>,
         visit: Visit<'_>,
     ) -> Result<(), Stop> {
         let mut pass = Pass {
             query: self.query,
             work: self.work,
             tenant,
+            times: times.clone(),
             access,
             visit,
         };
@@ -91,30 +96,40 @@ impl<'r> Scanner<'r> {
 
     /// Visits the lines that are left after a merge. That is several times slower than a scan,
     /// because it decodes all columns and hashes the ids.
-    pub(super) fn merge(&mut self, tenant: &TenantName, visit: Visit<'_>) -> Result<(), Stop> {
-        let (query, access) = (self.query, &|_| Access::Lines);
+    pub(super) fn merge(
+        &mut self,
+        tenant: &TenantName,
+        times: &Range<u64>,
+        visit: Visit<'_>,
+    ) -> Result<(), Stop> {
+        let (query, access): (_, Choose<'_>) = (self.query, &|_, _| Access::Lines);
         let mut pass = Pass {
             query,
             work: self.work,
             tenant,
+            times: times.clone(),
             access,
             visit,
         };
         let mut left = Chunk::default();
         self.merge
-            .seek(tenant, SortKey::first_at(query.times_ms.start), Order::Asc)?;
+            .seek(tenant, SortKey::first_at(times.start), Order::Asc)?;
         while let Some((key, lines)) = self.merge.next()?
-            && query.times_ms.contains(&key.time_ms)
+            && times.contains(&key.time_ms)
         {
             lines.iter().for_each(|line| left.push(&line));
             self.work.count(1)?;
             if left.len() >= CHUNK_ROWS {
-                pass.read_chunk(&left, &query.times_ms)?;
+                pass.read_chunk(&left, times)?;
                 left.clear();
             }
         }
-        pass.read_chunk(&left, &query.times_ms)
+        pass.read_chunk(&left, times)
     }
+}
+
+fn intersection<T: Ord + Copy>(one: &Range<T>, other: &Range<T>) -> Range<T> {
+    one.start.max(other.start)..one.end.min(other.end)
 }
 
 /// One pass over one tenant.
@@ -122,7 +137,8 @@ struct Pass<'p> {
     query: &'p Query<'p>,
     work: &'p Work<'p>,
     tenant: &'p TenantName,
-    access: &'p dyn Fn(Stretch) -> Access,
+    times: Range<u64>,
+    access: Choose<'p>,
     visit: Visit<'p>,
 }
 
@@ -146,12 +162,19 @@ impl Pass<'_> {
         for of_stretch in summaries.times_ms.chunk_by(u64::eq) {
             rows = rows.end..rows.end + of_stretch.len();
             let stretch = summaries.stretch(rows.start);
-            let times = self.query.times_of(stretch);
-            let bucket = match (self.access)(stretch) {
-                _ if times.is_empty() => continue,
+            let whole = stretch.first_ms..stretch.last_ms.saturating_add(1);
+            let times = intersection(&whole, &self.times);
+            if times.is_empty() {
+                continue;
+            }
+            let valued = intersection(&rows, &(0..summaries.values.len()));
+            let values = summaries.values.get(valued).unwrap_or_default();
+            let bucket = match (self.access)(stretch, values) {
                 Access::Skip => continue,
-                Access::Summary => self.query.bucket_of_summary(summaries, rows.clone()),
-                Access::Lines => None,
+                Access::Summary if times == whole => {
+                    self.query.bucket_of_summary(summaries, rows.clone())
+                }
+                Access::Summary | Access::Lines => None,
             };
             match bucket {
                 Some(bucket) => selected.extend(rows.clone().map(|at| Row { at, bucket })),
@@ -164,7 +187,7 @@ impl Pass<'_> {
     }
 
     fn read_memory(&mut self, LineChunk { lines, summary }: &LineChunk) -> Result<(), Stop> {
-        let period = &self.query.times_ms;
+        let period = &self.times.clone();
         let Some(summary) = summary else {
             return self.read_chunk(lines, period);
         };
@@ -178,7 +201,7 @@ impl Pass<'_> {
     }
 
     fn read_run(&mut self, run: &mut RunReaders<'_>) -> Result<(), Stop> {
-        let period = &self.query.times_ms;
+        let period = &self.times.clone();
         let mut next = (run.summaries).seek(self.tenant, SortKey::first_at(period.start))?;
         if next.is_none() {
             return self.read_lines(&mut run.lines, period);
