@@ -14,6 +14,19 @@ def ndjson(ctx, value):
     return "".join(json.dumps(line, default=str) + "\n" for line in lines).encode()
 
 
+def fit_ranking(case: schemathesis.Case) -> None:
+    """A schema cannot say which parameters `top` needs or excludes, or that it shares a limit with the buckets."""
+    case.query.pop("limit", None)
+    if case.query.get("measure") == "digest":
+        case.query["measure"] = "sum"
+    if case.query.get("step") == "15m":
+        case.query["step"] = "hour"
+    if case.path == "/meters/{meter}":
+        case.query.pop("by", None)
+    else:
+        case.query["by"] = "model"
+
+
 def fit_meters(case: schemathesis.Case) -> None:
     """A schema knows neither bytes, nor the grammar of lists in a parameter, nor which values count as absent."""
     valid = {"meter": "cost", "by": "model", "where": ["model:l"], "at_least": "1", "dimensions": "model=type"}
@@ -24,6 +37,8 @@ def fit_meters(case: schemathesis.Case) -> None:
     if "of" in case.query or case.query.get("measure") == "distinct":
         # Each needs the other.
         case.query.update(measure="distinct", of="model")
+    if "top" in case.query:
+        fit_ranking(case)
     if "cloudevents" in (case.media_type or ""):
         case.query["values"] = "cost=data"
     for reading in case.body if isinstance(case.body, list) else [case.body]:

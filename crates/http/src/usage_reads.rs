@@ -42,7 +42,13 @@ pub(crate) enum Lane {
     Totals,
     /// A permit for each byte.
     Memory,
+    /// A permit for each byte that a ranking or a total keeps between pages. These reads hold the
+    /// permits while they wait for a page's memory, so a common budget could deadlock.
+    FoldMemory,
 }
+
+/// Memory from the budget of a share and from the global budget.
+pub(crate) type MemoryPermit = [OwnedSemaphorePermit; 2];
 
 impl From<Measure> for Lane {
     fn from(measure: Measure) -> Self {
@@ -57,6 +63,7 @@ impl From<Measure> for Lane {
 pub(crate) struct UsageReads {
     shares: Mutex<HashMap<(Share, Lane), Weak<Semaphore>>>,
     memory: Arc<Semaphore>,
+    fold_memory: Arc<Semaphore>,
 }
 
 impl Default for UsageReads {
@@ -64,6 +71,7 @@ impl Default for UsageReads {
         Self {
             shares: Mutex::default(),
             memory: Arc::new(Semaphore::new(2 * SHARE_BYTES_MAX)),
+            fold_memory: Arc::new(Semaphore::new(2 * SHARE_BYTES_MAX)),
         }
     }
 }
@@ -98,15 +106,26 @@ impl UsageReads {
     /// more than a share's budget takes that whole budget.
     pub(crate) async fn reserve(
         &self,
-        share: Share,
+        (share, lane): (Share, Lane),
         bytes: usize,
         options: &mut ReadOptions,
-    ) -> Result<[OwnedSemaphorePermit; 2], Problem> {
+    ) -> Result<MemoryPermit, Problem> {
         let bytes = bytes.min(SHARE_BYTES_MAX) as u32;
-        let own = acquire(self.of((share, Lane::Memory)), bytes, options).await?;
-        Ok([
-            own,
-            acquire(Arc::clone(&self.memory), bytes, options).await?,
+        let global = match lane {
+            Lane::FoldMemory => &self.fold_memory,
+            _ => &self.memory,
+        };
+        let own = acquire(self.of((share, lane)), bytes, options).await?;
+        Ok([own, acquire(Arc::clone(global), bytes, options).await?])
+    }
+
+    /// Reserves the memory for a page if it is available without waiting.
+    pub(crate) fn try_reserve(&self, share: Share, bytes: usize) -> Option<MemoryPermit> {
+        let bytes = bytes.min(SHARE_BYTES_MAX) as u32;
+        let take = |budget: Arc<Semaphore>| budget.try_acquire_many_owned(bytes).ok();
+        Some([
+            take(self.of((share, Lane::Memory)))?,
+            take(Arc::clone(&self.memory))?,
         ])
     }
 
@@ -119,7 +138,7 @@ impl UsageReads {
         let permits = Arc::new(Semaphore::new(match share.1 {
             Lane::Scans => SHARE_READS_MAX,
             Lane::Totals => SHARE_TOTALS_MAX,
-            Lane::Memory => SHARE_BYTES_MAX,
+            Lane::Memory | Lane::FoldMemory => SHARE_BYTES_MAX,
         }));
         shares.insert(share, Arc::downgrade(&permits));
         permits
@@ -130,6 +149,27 @@ impl UsageReads {
 mod tests {
     use super::*;
     use headcount_coordinator::Consistency;
+
+    #[tokio::test]
+    async fn pages_get_free_memory_at_once_even_beside_a_fold() {
+        let (reads, share) = (UsageReads::default(), |key: &str| Share::Key(key.into()));
+        let mut options = ReadOptions {
+            consistency: Consistency::Session,
+            after: None,
+            also_after: Vec::new(),
+            timeout: Duration::ZERO,
+        };
+        let fold = reads
+            .reserve((share("a"), Lane::FoldMemory), usize::MAX, &mut options)
+            .await;
+        assert!(fold.is_ok());
+        let first = reads.try_reserve(share("a"), usize::MAX).expect("free");
+        assert!(reads.try_reserve(share("a"), 1).is_none());
+        let _second = reads.try_reserve(share("b"), usize::MAX).expect("free");
+        assert!(reads.try_reserve(share("c"), 1).is_none());
+        drop(first);
+        assert!(reads.try_reserve(share("c"), usize::MAX).is_some());
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_read_waits_only_for_its_own_share_and_within_its_timeout() {

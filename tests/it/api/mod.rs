@@ -10,6 +10,7 @@ pub(crate) mod events;
 pub(crate) mod fair_usage;
 pub(crate) mod limits;
 pub(crate) mod meters;
+pub(crate) mod rankings;
 pub(crate) mod reading_list;
 pub(crate) mod reads;
 pub(crate) mod shippers;

@@ -40,7 +40,7 @@ fn request(node: &Node, method: Method, path: &str, key: &str) -> RequestBuilder
 
 /// What each route answers without a key, and with the keys of [`make_keys`]: `.` is a success, `k`
 /// is 401, `s` is 403.
-const ANSWERS: [(&str, &str, &str); 55] = [
+const ANSWERS: [(&str, &str, &str); 56] = [
     ("POST", "/items", "kkkk.ss..s"),
     ("POST", "/events", "kkkk.ss..s"),
     ("GET", "/items/eu-1/count", "kkkks.s..s"),
@@ -64,6 +64,7 @@ const ANSWERS: [(&str, &str, &str); 55] = [
     ("GET", "/items/eu-1/readings", "kkkks.s..s"),
     ("GET", "/tenant/readings?tenant=eu-1", "kkkks.s..s"),
     ("GET", "/meters/m?from=2025-05-01", "kkkks.s..."),
+    ("GET", "/meters/m/total?from=2025-05-01", "kkkks.s..."),
     ("GET", "/meters", "kkkks.s..."),
     ("GET", "/readings/by-id?tenant=eu-1&id=5", "kkkks.s..s"),
     ("GET", "/tenant/meters?tenant=eu-1", "kkkks.s..s"),

@@ -28,7 +28,7 @@ use crate::connection::caller::Caller;
 use crate::error::Problem;
 use crate::request::grant::Grant;
 use crate::request::held_tokens::HeldTokens;
-use crate::request::meter_query::{NameText, SelectionParams};
+use crate::request::meter_query::{NameText, SelectionParams, TopParam};
 use crate::request::params::{PathParams, QueryParams};
 use crate::response::Whole;
 
@@ -210,7 +210,7 @@ pub(crate) async fn get_meters_by_query(
     get,
     path = "/tenant/meter",
     tag = "meters",
-    params(TenantQuery, MeterInQuery, PeriodParams, SelectionParams, ReadParams),
+    params(TenantQuery, MeterInQuery, PeriodParams, SelectionParams, ReadParams, TopParam),
     responses(
         (status = 200, description = "The meter of the tenant.", body = MeterAnswer),
         ReadProblems,

@@ -143,8 +143,8 @@ mod tests {
     use crate::request::params::{
         ALL_METER_PARAMS, ALL_METERS_PARAMS, ALL_USAGE_PARAMS, BY_ID_PARAMS, COHORTS_PARAMS,
         COUNT_PARAMS, COUNTS_PARAMS, ERASE_PARAMS, EVENTS_PARAMS, ITEM_PARAMS, LIST_PARAMS,
-        METER_PARAMS, POST_PARAMS, PURGE_PARAMS, READINGS_PARAMS, READY_PARAMS, TENANTS_PARAMS,
-        USAGE_PARAMS,
+        METER_PARAMS, METER_TOTAL_PARAMS, POST_PARAMS, PURGE_PARAMS, READINGS_PARAMS, READY_PARAMS,
+        TENANTS_PARAMS, USAGE_PARAMS,
     };
 
     fn description() -> Value {
@@ -209,7 +209,7 @@ mod tests {
                 .is_some_and(|version| version.starts_with("3.1"))
         );
         let paths = description["paths"].as_object().expect("paths");
-        assert_eq!(paths.len(), 37);
+        assert_eq!(paths.len(), 38);
         assert!(
             [ITEMS_ROUTE, EVENTS_ROUTE, counts::COUNT_ROUTE]
                 .iter()
@@ -242,6 +242,7 @@ mod tests {
                 "/items/{tenant}/meters" => COUNT_PARAMS,
                 "/items/{tenant}/meters/{meter}" => METER_PARAMS,
                 "/meters/{meter}" => ALL_METER_PARAMS,
+                "/meters/{meter}/total" => METER_TOTAL_PARAMS,
                 "/meters" => ALL_METERS_PARAMS,
                 "/readings/by-id" => BY_ID_PARAMS,
                 "/tenant/meters" => &[&["tenant"], COUNT_PARAMS].concat(),

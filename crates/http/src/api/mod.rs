@@ -28,7 +28,7 @@ use utoipa::OpenApi;
 use utoipa_axum::routes;
 
 use self::ids::{cohorts, counts, events, items, tenants, usage, voids};
-use self::metering::{meters, reading_list, reading_lookup, readings};
+use self::metering::{meter_total, meters, reading_list, reading_lookup, readings};
 use self::operation::{counters, erasure, flagged, growth, health, purge};
 use crate::app::App;
 use crate::request::grant::Needed;
@@ -56,6 +56,7 @@ pub(crate) fn public_routes() -> RouteTable<Arc<App>> {
         .described(read, routes!(meters::get_meters))
         .described(read, routes!(meters::get_meter))
         .described(read, routes!(meters::get_meter_run))
+        .described(read, routes!(meter_total::get_meter_total))
         .described(read, routes!(meters::get_all_meters))
         .described(read, routes!(growth::get_growing))
         .described(read, routes!(by_query::get_item_by_query))

@@ -10,12 +10,14 @@ use super::params::QueryParams;
 use crate::error::Problem;
 use headcount_calendar::Schedule;
 use headcount_model::{
-    Aggregate, DIMENSIONS_MAX, DISTINCT_PAIRS_MAX, Decimal, DistinctOf, METER_GROUPS_MAX, PageEnd,
-    PageOf, Quarter, TenantSpan, check_dimension, check_meter_name,
+    Aggregate, DIMENSIONS_MAX, DISTINCT_PAIRS_MAX, Decimal, DistinctOf, METER_CELLS_MAX,
+    METER_GROUPS_MAX, PageEnd, PageOf, Quarter, TenantSpan, check_dimension, check_meter_name,
 };
 
 /// The greatest `limit`.
 const LIMIT_MAX: u64 = METER_GROUPS_MAX as u64;
+/// The greatest `top`.
+const TOP_MAX: u64 = 1_000;
 /// The default numbers of tenants and groups per page.
 const LIMITS_DEFAULT: (usize, usize) = (100, 1_000);
 /// Maximum number of tenants per page.
@@ -62,6 +64,27 @@ pub(crate) struct SelectionParams {
     /// The `next_cursor` of the previous page.
     #[param(nullable = false)]
     cursor: Option<String>,
+}
+
+/// The length of a ranking. Older routes list it last, because generated clients pass parameters by
+/// position.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Query)]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+pub(crate) struct TopParam {
+    /// Returns only this many groups of `by`, with the greatest total first and without a cursor.
+    /// The invoice run ranks tenants instead, and then takes no `by`. Ties keep their usual order,
+    /// and null totals come last. Excludes `limit`, `cursor` and `measure=digest`. `top` times the
+    /// number of buckets is at most 100,000.
+    #[param(nullable = false, minimum = 1, maximum = 1_000)]
+    top: Option<u64>,
+}
+
+/// What a route ranks.
+#[derive(Clone, Copy)]
+pub(crate) enum Ranked {
+    Groups,
+    Tenants,
 }
 
 #[derive(utoipa::ToSchema)]
@@ -194,4 +217,36 @@ pub(crate) fn wrong_cursor() -> Problem {
 pub(crate) fn at_least(params: &QueryParams) -> Result<Option<Decimal>, Problem> {
     let least = params.one("at_least")?.map(Decimal::sum).transpose();
     least.map_err(|error| invalid(format!("at_least {error}")))
+}
+
+/// Parses `top`, and checks it against the rest of the query.
+pub(crate) fn top(
+    params: &QueryParams,
+    asked: &PageOf,
+    ranked: Ranked,
+) -> Result<Option<usize>, Problem> {
+    let Some(top) = params.number("top", 1, TOP_MAX)?.map(|top| top as usize) else {
+        return Ok(None);
+    };
+    let buckets = asked.period.buckets();
+    let fault = match ranked {
+        Ranked::Groups if asked.by.is_empty() => "top needs the dimension to rank, like by=user",
+        Ranked::Tenants if !asked.by.is_empty() => {
+            "top ranks tenants here, so it excludes by. To rank groups, read one tenant's meter, \
+             or /meters/{meter}/total"
+        }
+        _ if params.one("limit")?.is_some() || asked.after.is_some() => {
+            "A ranking has no pages. Remove limit and cursor, or top"
+        }
+        _ if asked.aggregate == Aggregate::Digest => {
+            "top cannot rank digests, which are checksums. Use another measure"
+        }
+        _ if top * buckets > METER_CELLS_MAX => &format!(
+            "top times the number of buckets may be at most {METER_CELLS_MAX}, and the period has \
+             {buckets} buckets. Use a longer step, or at most top={}",
+            METER_CELLS_MAX / buckets
+        ),
+        _ => return Ok(Some(top)),
+    };
+    Err(invalid(fault))
 }

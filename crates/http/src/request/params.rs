@@ -72,6 +72,7 @@ pub(crate) const ALL_METER_PARAMS: &[&str] = &[
     "prefix",
     "at_least",
     "by",
+    "top",
     "where",
     "limit",
     "cursor",
@@ -87,6 +88,21 @@ pub(crate) const ALL_METER_PARAMS: &[&str] = &[
 ];
 /// The parameters of `GET /items/{tenant}/meters/{meter}`: as above, without the tenant filters.
 pub(crate) const METER_PARAMS: &[&str] = ALL_METER_PARAMS.split_at(2).1;
+/// The parameters of `GET /meters/{meter}/total`.
+pub(crate) const METER_TOTAL_PARAMS: &[&str] = &[
+    "prefix",
+    "by",
+    "top",
+    "where",
+    "from",
+    "to",
+    "step",
+    "tz",
+    "measure",
+    "after",
+    "consistency",
+    "timeout_ms",
+];
 /// The parameters of `/purge`.
 pub(crate) const PURGE_PARAMS: &[&str] = &["readings"];
 /// The parameters of `GET /meters`.

@@ -4,9 +4,11 @@
 //! memory until its answer is serialized.
 //!
 //! Each partition builds a full page, so the page limits shrink as the number of partitions grows.
-//! Most pages are far below their limits, and should not queue behind large pages. So a tenant's
-//! first page is first tried with small limits. If a tenant has more distinct values than all
-//! partitions may send at once, a last attempt queries only that tenant, one partition at a time.
+//! Most pages are far below their limits, and should not queue behind large pages. So if the
+//! memory for a tenant's first page is not free, the page is first tried with small limits. A
+//! distinct count always starts small: that attempt stops early, and keeps small tenants out of the
+//! queue for long scans. If a tenant has more distinct values than all partitions may send at once,
+//! a last attempt queries only that tenant, one partition at a time.
 
 use std::time::Duration;
 
@@ -18,7 +20,7 @@ use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
 use crate::request::grant::Grant;
-use crate::usage_reads::{Lane, SHARE_BYTES_MAX};
+use crate::usage_reads::{Lane, MemoryPermit, SHARE_BYTES_MAX};
 use headcount_coordinator::{Consistency, Read, ReadOptions};
 use headcount_model::{
     Cell, DIMENSION_BYTES_MAX, DISTINCT_PAIRS_MAX, DISTINCT_PAIRS_SMALL, DistinctOf, ListOf,
@@ -38,7 +40,7 @@ const MEMBER_BYTES: usize = 54;
 /// An answer, with the permit for its memory.
 pub(super) struct ReservedRead {
     pub(super) read: Read<Metered>,
-    _memory: Option<[OwnedSemaphorePermit; 2]>,
+    _memory: Option<MemoryPermit>,
 }
 
 /// The context of a request that reads meters.
@@ -49,11 +51,17 @@ pub(super) struct MeterReads<'a> {
     pub(super) grant: &'a Grant,
 }
 
+/// Upper bounds on the memory of a tenant and of a group, in bytes.
+fn row_bytes(asked: &PageOf) -> (usize, usize) {
+    let row = ROW_BYTES + asked.period.buckets() * size_of::<Cell>();
+    let key = asked.by.len() * (DIMENSION_BYTES_MAX + size_of::<String>());
+    (row, row + key)
+}
+
 /// An upper bound on the memory that a page needs across all partitions, in bytes.
 fn page_bytes(asked: &PageOf, partitions: usize) -> usize {
     let (tenants, groups) = asked.limits();
-    let row = ROW_BYTES + asked.period.buckets() * size_of::<Cell>();
-    let group = row + asked.by.len() * (DIMENSION_BYTES_MAX + size_of::<String>());
+    let (row, group) = row_bytes(asked);
     let groups = if asked.by.is_empty() { 0 } else { groups };
     (tenants * row + groups * group) * (partitions + FURTHER_COPIES)
         + asked.members_max() * MEMBER_BYTES * partitions
@@ -82,7 +90,7 @@ fn shrunk(asked: &PageOf, partitions: usize, mut bytes_max: usize) -> PageOf {
 
 /// Returns whether `attempt` used up the read's timeout, which an inexact result implies. If so,
 /// zeroes the timeout for further attempts.
-fn stop_waiting_if_late(attempt: &ReservedRead, options: &mut ReadOptions) -> bool {
+pub(super) fn stop_waiting_if_late(attempt: &ReservedRead, options: &mut ReadOptions) -> bool {
     let is_late = !attempt.read.exact && options.consistency != Consistency::Eventual;
     if is_late {
         options.timeout = Duration::ZERO;
@@ -92,7 +100,8 @@ fn stop_waiting_if_late(attempt: &ReservedRead, options: &mut ReadOptions) -> bo
 
 /// The error for a tenant with too many distinct values. `next` is where an invoice run continues.
 fn too_many_values(tenant: &TenantName, next: Option<PageEnd>) -> Problem {
-    let skip = next.map(|end| format!(" To skip this tenant, pass cursor={}", end.cursor()));
+    let cursor = next.map(|end| end.cursor());
+    let skip = cursor.map(|at| format!(" To skip this tenant in a paged read, pass cursor={at}"));
     Problem::invalid_parameter(format!(
         "measure=distinct counts at most {DISTINCT_PAIRS_MAX} pairs of value and bucket, and the \
          tenant {:?} has more. Use a longer step, a shorter period, or where.{}",
@@ -184,6 +193,11 @@ impl MeterReads<'_> {
         let needs_no_permit = page_bytes(&small, partitions) <= UNRESERVED_BYTES_MAX;
         let is_first_of_one = asked.limits().0 == 1 && asked.after.is_none();
         if bytes > UNRESERVED_BYTES_MAX && needs_no_permit && is_first_of_one {
+            if asked.distinct.is_none()
+                && let Some(held) = self.read_if_memory_is_free(&large, bytes, options).await?
+            {
+                return Ok(held);
+            }
             let held = self
                 .read_reserving(small.into(), 0, options.clone())
                 .await?;
@@ -229,9 +243,62 @@ impl MeterReads<'_> {
         bytes: usize,
         mut options: ReadOptions,
     ) -> Result<ReservedRead, Problem> {
-        let Self { app, caller, grant } = self;
+        let query = self.query(question);
+        let _turn = self.admit(&query, &mut options).await?;
+        let _memory = self
+            .reserve(&query, Lane::Memory, bytes, &mut options)
+            .await?;
+        let read = read_with(self.app, self.caller, &query, options).await?;
+        Ok(ReservedRead { read, _memory })
+    }
+
+    /// Reads a page that may allocate up to `bytes`, unless it would have to wait for the memory.
+    async fn read_if_memory_is_free(
+        self,
+        asked: &PageOf,
+        bytes: usize,
+        options: &mut ReadOptions,
+    ) -> Result<Option<ReservedRead>, Problem> {
+        let query = self.query(asked.clone().into());
+        let _turn = self.admit(&query, options).await?;
+        let Some(permit) = self.app.usage_reads.try_reserve(query.share(), bytes) else {
+            return Ok(None);
+        };
+        Ok(Some(ReservedRead {
+            read: read_with(self.app, self.caller, &query, options.clone()).await?,
+            _memory: Some(permit),
+        }))
+    }
+
+    /// Reserves the memory to keep `rows` tenants or groups across pages, and to serialize them.
+    pub(super) async fn reserve_rows(
+        self,
+        asked: &PageOf,
+        rows: usize,
+        options: &mut ReadOptions,
+    ) -> Result<Option<MemoryPermit>, Problem> {
+        let (_, group) = row_bytes(asked);
+        let (query, bytes) = (
+            self.query(asked.clone().into()),
+            rows * group * FURTHER_COPIES,
+        );
+        self.reserve(&query, Lane::FoldMemory, bytes, options).await
+    }
+
+    fn query(self, question: MeterQuestion) -> MeterQuery {
+        let key = key_name(self.grant);
+        MeterQuery { question, key }
+    }
+
+    /// Waits for a free slot in the query's share. Call this before reserving a page's memory.
+    async fn admit(
+        self,
+        query: &MeterQuery,
+        options: &mut ReadOptions,
+    ) -> Result<OwnedSemaphorePermit, Problem> {
+        let question = &query.question;
         if question.is_extended()
-            && let Some(why) = older_format(app)
+            && let Some(why) = older_format(self.app)
         {
             return Err(Problem::older_counter(why));
         }
@@ -240,27 +307,25 @@ impl MeterReads<'_> {
         };
         let is_scan =
             matches!(question, MeterQuestion::List(_)) || question.page().is_some_and(scans);
-        let query = MeterQuery {
-            question,
-            key: key_name(grant),
-        };
-        let admitted = async {
-            let lane = if is_scan { Lane::Scans } else { Lane::Totals };
-            let turn = (app.usage_reads.admit((query.share(), lane), &mut options)).await?;
-            let memory = if bytes > UNRESERVED_BYTES_MAX {
-                Some(
-                    app.usage_reads
-                        .reserve(query.share(), bytes, &mut options)
-                        .await?,
-                )
-            } else {
-                None
-            };
-            Ok::<_, Problem>((turn, memory))
-        };
-        let (_turn, _memory) = caller.unless_gone(admitted).await??;
-        let read = read_with(app, caller, &query, options).await?;
-        Ok(ReservedRead { read, _memory })
+        let lane = if is_scan { Lane::Scans } else { Lane::Totals };
+        let turn = self.app.usage_reads.admit((query.share(), lane), options);
+        self.caller.unless_gone(turn).await?
+    }
+
+    /// Waits for `bytes` of memory, unless that is too little to need a permit.
+    async fn reserve(
+        self,
+        query: &MeterQuery,
+        lane: Lane,
+        bytes: usize,
+        options: &mut ReadOptions,
+    ) -> Result<Option<MemoryPermit>, Problem> {
+        if bytes <= UNRESERVED_BYTES_MAX {
+            return Ok(None);
+        }
+        let share = (query.share(), lane);
+        let permit = self.app.usage_reads.reserve(share, bytes, options);
+        self.caller.unless_gone(permit).await?.map(Some)
     }
 }
 

@@ -11,6 +11,7 @@ use axum::extract::State;
 use serde::Serialize;
 use utoipa::{IntoParams, ToSchema};
 
+use super::fold::{TopGroups, TopTenants};
 use super::meter_reads::{MeterReads, ReservedRead};
 use crate::api::ids::tenants::spans;
 use crate::api::ids::usage::{PeriodParams, schedule_at};
@@ -19,15 +20,18 @@ use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
 use crate::request::grant::Grant;
-use crate::request::meter_query::{self, NameText, SelectionParams, TENANTS_MAX, page_of};
+use crate::request::meter_query::{
+    self, NameText, Ranked, SelectionParams, TENANTS_MAX, TopParam, page_of,
+};
 use crate::request::params::{
     ALL_METER_PARAMS, ALL_METERS_PARAMS, COUNT_PARAMS, METER_PARAMS, PathParams, QueryParams,
 };
 use crate::response::Whole;
 use headcount_calendar::{Resolution, Schedule};
-use headcount_coordinator::ReadOptions;
+use headcount_coordinator::{Read, ReadOptions};
 use headcount_model::{
-    Cell, Decimal, MeterQuestion, PageOf, Partition, TENANT_CHARS_MAX, TenantCells, TenantSpan,
+    Cell, Decimal, MeterQuestion, PageEnd, PageOf, Partition, TENANT_CHARS_MAX, TenantCells,
+    TenantName, TenantSpan,
 };
 
 /// How long an invoice run looks for a tenant that has reached `at_least`, before it answers with
@@ -38,7 +42,7 @@ const SEARCH_TIME_MAX: Duration = Duration::from_secs(5);
 #[derive(IntoParams)]
 #[into_params(parameter_in = Path)]
 #[expect(dead_code, reason = "used only for the OpenAPI description")]
-struct MeterParam {
+pub(super) struct MeterParam {
     /// The meter: a name in the `values` of readings, percent-encoded.
     #[param(inline, example = "cost")]
     meter: NameText,
@@ -134,7 +138,7 @@ pub(crate) struct MeterAnswer<'a> {
     #[serde(flatten)]
     measured: Measured<'a>,
     /// Only with `by`: the groups that have a reading in the period, sorted bytewise with null
-    /// first.
+    /// first, or ranked with `top`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     groups: Option<Vec<MeterGroup<'a>>>,
@@ -169,7 +173,7 @@ pub(crate) struct TenantMeter<'a> {
 /// A page of the tenants that have a meter.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct MeterRun<'a> {
-    /// The tenants, in ascending order of the bytes of their names.
+    /// The tenants, in ascending order of the bytes of their names, or ranked with `top`.
     tenants: Vec<TenantMeter<'a>>,
     #[serde(flatten)]
     frame: MeterFrame<'a>,
@@ -213,19 +217,59 @@ pub(crate) struct AllMetersAnswer {
     exact: bool,
 }
 
-fn warnings<'a>(schedule: &Schedule, unknown: &'a [String]) -> Vec<&'a str> {
-    let unknown = unknown.iter().map(String::as_str);
-    schedule.warning().into_iter().chain(unknown).collect()
-}
-
 /// Converts the cells of a page into response types.
-struct Writer<'a> {
+pub(super) struct Writer<'a> {
     asked: &'a PageOf,
-    boundaries: &'a [String],
+    schedule: &'a Schedule,
+    boundaries: Vec<String>,
 }
 
 impl<'a> Writer<'a> {
-    fn measured(&self, cells: &[Cell]) -> Measured<'a> {
+    pub(super) fn new(asked: &'a PageOf, schedule: &'a Schedule) -> Self {
+        Self {
+            asked,
+            schedule,
+            boundaries: schedule.boundaries(),
+        }
+    }
+
+    /// `end` is where the page ends, and `unknown` has the warnings about unknown names.
+    pub(super) fn frame<T>(
+        &self,
+        read: &Read<T>,
+        end: Option<&PageEnd>,
+        unknown: &'a [String],
+    ) -> MeterFrame<'a> {
+        let unknown = unknown.iter().map(String::as_str);
+        MeterFrame {
+            meter: &self.asked.meter,
+            measure: self.asked.aggregate.as_str(),
+            of: self.asked.distinct.as_ref().map(|of| &*of.name),
+            tz: self.schedule.zone_name(),
+            next_cursor: end.map(PageEnd::cursor),
+            exact: read.exact,
+            missing_partitions: read.missing.iter().copied().collect(),
+            warnings: self.schedule.warning().into_iter().chain(unknown).collect(),
+        }
+    }
+
+    /// A tenant of an invoice run, without groups.
+    fn tenant(&'a self, tenant: &'a TenantName, cells: &[Cell]) -> TenantMeter<'a> {
+        let continued = (self.asked.after.as_ref()).is_some_and(|end| end.tenant == *tenant);
+        let measured = (!continued).then(|| self.measured(cells));
+        let (total, buckets) = measured
+            .map(|measured| (measured.total, measured.buckets))
+            .unzip();
+        TenantMeter {
+            tenant: tenant.as_str(),
+            continued,
+            total,
+            buckets,
+            groups: None,
+        }
+    }
+
+    pub(super) fn measured(&'a self, cells: &[Cell]) -> Measured<'a> {
         let aggregate = self.asked.aggregate;
         let each = self.boundaries.array_windows().enumerate();
         let bucket = |(at, [from, to]): (usize, &'a [String; 2])| MeterBucket {
@@ -239,7 +283,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    fn groups(&self, cells: Option<&'a TenantCells>) -> Option<Vec<MeterGroup<'a>>> {
+    pub(super) fn groups(&'a self, cells: Option<&'a TenantCells>) -> Option<Vec<MeterGroup<'a>>> {
         let names = || self.asked.by.iter().map(String::as_str);
         let groups = cells
             .into_iter()
@@ -264,7 +308,7 @@ impl<'a> Writer<'a> {
     get,
     path = "/items/{tenant}/meters/{meter}",
     tag = "meters",
-    params(TenantParam, MeterParam, PeriodParams, SelectionParams, ReadParams),
+    params(TenantParam, MeterParam, PeriodParams, SelectionParams, ReadParams, TopParam),
     responses(
         (status = 200, description = "The meter of the tenant.", body = MeterAnswer),
         ReadProblems,
@@ -295,31 +339,26 @@ pub(crate) async fn get_meter(
         caller: &caller,
         grant: &grant,
     };
-    let ReservedRead { read, .. } = &reads.page(&asked, options.clone()).await?;
-    let unknown = reads.unknown_names(&asked, read, options).await;
-    let (page, boundaries) = (&read.value.page, &schedule.boundaries());
-    let (cells, writer) = (
-        page.tenants.get(&tenant),
-        Writer {
-            asked: &asked,
-            boundaries,
-        },
-    );
+    let writer = Writer::new(&asked, &schedule);
+    let (folded, held, unknown);
+    let (cells, frame) = if let Some(top) = meter_query::top(&params, &asked, Ranked::Groups)? {
+        let ranking = TopGroups::new(&asked, top);
+        folded = reads.fold(&asked, ranking, options).await?;
+        let frame = writer.frame(&folded.read, None, &folded.unknown);
+        (folded.read.value.as_ref(), frame)
+    } else {
+        held = reads.page(&asked, options.clone()).await?;
+        unknown = reads.unknown_names(&asked, &held.read, options).await;
+        let page = &held.read.value.page;
+        let frame = writer.frame(&held.read, page.end.as_ref(), &unknown);
+        (page.tenants.get(&tenant), frame)
+    };
     let answer = MeterAnswer {
         tenant: &name,
         erased: cells.is_none() && app.is_erased(&name).await,
         measured: writer.measured(cells.map_or(&[], |cells| &cells.buckets)),
         groups: writer.groups(cells),
-        frame: MeterFrame {
-            meter: &meter,
-            measure: asked.aggregate.as_str(),
-            of: asked.distinct.as_ref().map(|of| &*of.name),
-            tz: schedule.zone_name(),
-            next_cursor: page.end.as_ref().map(|end| end.cursor()),
-            exact: read.exact,
-            missing_partitions: read.missing.iter().copied().collect(),
-            warnings: warnings(&schedule, &unknown),
-        },
+        frame,
     };
     app.large_answer(&grant, &answer)
 }
@@ -332,7 +371,7 @@ pub(crate) async fn get_meter(
     get,
     path = "/meters/{meter}",
     tag = "meters",
-    params(MeterParam, PeriodParams, SelectionParams, RunParams, ReadParams),
+    params(MeterParam, PeriodParams, SelectionParams, RunParams, ReadParams, TopParam),
     responses(
         (status = 200, description = "A page of tenants with their meter.", body = MeterRun),
         ReadProblems,
@@ -362,41 +401,28 @@ pub(crate) async fn get_meter_run(
         caller: &caller,
         grant: &grant,
     };
+    let writer = Writer::new(&asked, &schedule);
+    if let Some(top) = meter_query::top(&params, &asked, Ranked::Tenants)? {
+        let ranking = TopTenants::new(&asked, top, least);
+        let folded = reads.fold(&asked, ranking, options).await?;
+        let rows = folded.read.value.iter();
+        let tenants = rows.map(|(tenant, cells)| writer.tenant(tenant, cells));
+        let answer = MeterRun {
+            tenants: tenants.collect(),
+            frame: writer.frame(&folded.read, None, &folded.unknown),
+        };
+        return app.large_answer(&grant, &answer);
+    }
     let ReservedRead { read, .. } = &read_run(reads, &asked, least, options.clone()).await?;
     let unknown = reads.unknown_names(&asked, read, options).await;
-    let writer = Writer {
-        asked: &asked,
-        boundaries: &schedule.boundaries(),
-    };
-    let tenants = read.value.page.tenants.iter().map(|(tenant, cells)| {
-        let continued = asked
-            .after
-            .as_ref()
-            .is_some_and(|end| end.tenant == *tenant);
-        let measured = (!continued).then(|| writer.measured(&cells.buckets));
-        let (total, buckets) = measured
-            .map(|measured| (measured.total, measured.buckets))
-            .unzip();
-        TenantMeter {
-            tenant: tenant.as_str(),
-            continued,
-            total,
-            buckets,
-            groups: writer.groups(Some(cells)),
-        }
+    let page = &read.value.page;
+    let tenants = page.tenants.iter().map(|(tenant, cells)| TenantMeter {
+        groups: writer.groups(Some(cells)),
+        ..writer.tenant(tenant, &cells.buckets)
     });
     let answer = MeterRun {
         tenants: tenants.collect(),
-        frame: MeterFrame {
-            meter: &meter,
-            measure: asked.aggregate.as_str(),
-            of: asked.distinct.as_ref().map(|of| &*of.name),
-            tz: schedule.zone_name(),
-            next_cursor: read.value.page.end.as_ref().map(|end| end.cursor()),
-            exact: read.exact,
-            missing_partitions: read.missing.iter().copied().collect(),
-            warnings: warnings(&schedule, &unknown),
-        },
+        frame: writer.frame(read, page.end.as_ref(), &unknown),
     };
     app.large_answer(&grant, &answer)
 }

@@ -1,0 +1,116 @@
+//! `GET /meters/{meter}/total`: a meter, added up over tenants.
+//!
+//! Invariant: a total includes exactly the tenants that the same key's invoice run lists.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use serde::Serialize;
+use utoipa::{IntoParams, ToSchema};
+
+use super::fold::Total;
+use super::meter_reads::MeterReads;
+use super::meters::{Measured, MeterFrame, MeterGroup, MeterParam, Writer};
+use crate::api::ids::tenants::spans;
+use crate::api::ids::usage::{PeriodParams, schedule_at};
+use crate::api::openapi_types::{KeyProblems, ReadParams, ReadProblems};
+use crate::app::App;
+use crate::connection::caller::Caller;
+use crate::error::Problem;
+use crate::request::grant::Grant;
+use crate::request::meter_query::{self, Ranked, TopParam, page_of};
+use crate::request::params::{METER_TOTAL_PARAMS, PathParams, QueryParams};
+use crate::response::Whole;
+use headcount_calendar::Resolution;
+use headcount_model::TENANT_CHARS_MAX;
+
+/// What a total selects.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Query)]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+struct TotalParams {
+    /// Adds up only the tenants with this prefix.
+    #[param(nullable = false, max_length = 256)]
+    prefix: Option<String>,
+    /// Whether to add up the amounts or to count the readings; `sum` by default.
+    #[param(inline, nullable = false)]
+    measure: Option<TotalMeasure>,
+    /// Up to 8 dimensions, with commas between them. The answer has a group for each combination.
+    #[param(nullable = false, example = "model")]
+    by: Option<String>,
+    /// Selects readings by `name:value`, as for a tenant's meter.
+    #[param(rename = "where", nullable = false, max_items = 256)]
+    filter: Option<Vec<String>>,
+}
+
+#[derive(ToSchema)]
+#[schema(rename_all = "lowercase")]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+enum TotalMeasure {
+    Sum,
+    Count,
+}
+
+/// A meter of all selected tenants together. `total` and `buckets` cover all groups.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct MeterTotal<'a> {
+    #[serde(flatten)]
+    measured: Measured<'a>,
+    /// Only with `by`: the groups that have a reading in the period, sorted bytewise with null
+    /// first, or ranked with `top`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    groups: Option<Vec<MeterGroup<'a>>>,
+    #[serde(flatten)]
+    frame: MeterFrame<'a>,
+}
+
+/// Returns the total of a meter over all tenants that the key may read.
+///
+/// Erased tenants are left out. A total has at most 10,000 groups and 100,000 buckets of groups,
+/// before `top` applies. The service reads the tenants in pages, at different moments, and answers
+/// `scan-too-large` after 60 s.
+#[utoipa::path(
+    get,
+    path = "/meters/{meter}/total",
+    tag = "meters",
+    params(MeterParam, PeriodParams, TotalParams, TopParam, ReadParams),
+    responses(
+        (status = 200, description = "The total of the tenants.", body = MeterTotal),
+        ReadProblems,
+        KeyProblems,
+    ),
+)]
+pub(crate) async fn get_meter_total(
+    State(app): State<Arc<App>>,
+    caller: Caller,
+    grant: Grant,
+    PathParams(meter): PathParams<String>,
+    params: QueryParams,
+) -> Result<Whole, Problem> {
+    // First, so that `measure=distinct&of=user` is not reported as an unknown parameter.
+    if !matches!(params.one("measure")?, None | Some("sum" | "count")) {
+        return Err(Problem::invalid_parameter(
+            "The measure of a total must be sum or count. Read other measures for each tenant.",
+        ));
+    }
+    params.only(METER_TOTAL_PARAMS)?;
+    let options = params.read_options(app.coordinator.partitioning())?;
+    let schedule = schedule_at(Resolution::Millisecond, &params)?;
+    let prefix = params.text("prefix", TENANT_CHARS_MAX)?.unwrap_or_default();
+    let asked = page_of(spans(&grant, prefix), &meter, &schedule, &params)?;
+    let top = meter_query::top(&params, &asked, Ranked::Groups)?;
+    let reads = MeterReads {
+        app: &app,
+        caller: &caller,
+        grant: &grant,
+    };
+    let folded = reads.fold(&asked, Total::new(&asked, top), options).await?;
+    let writer = Writer::new(&asked, &schedule);
+    let answer = MeterTotal {
+        measured: writer.measured(&folded.read.value.buckets),
+        groups: writer.groups(Some(&folded.read.value)),
+        frame: writer.frame(&folded.read, None, &folded.unknown),
+    };
+    app.large_answer(&grant, &answer)
+}
