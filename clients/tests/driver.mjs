@@ -50,6 +50,7 @@ const methods = {
   meter: (tenant, { meter, ...rest }) => client.meter(tenant, meter, { ...rest, pageSize: 2 }),
   meter_by_tenant: (prefix, { meter, at_least: atLeast, ...rest }) =>
     all(client.meterByTenant(meter, { ...rest, prefix, atLeast, pageSize: 2 })),
+  meter_total: (prefix, { meter, ...rest }) => client.meterTotal(meter, { ...rest, prefix }),
   why: (method, ...args) => methods[method](...args).catch((error) => error.message),
 };
 

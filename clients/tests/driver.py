@@ -31,8 +31,12 @@ async def why(client: Any, method: str, *args: Any) -> str | None:
     return None
 
 
+def keywords(given: dict[str, Any]) -> dict[str, Any]:
+    return {{"from": "start", "to": "end"}.get(name, name): it for name, it in given.items()}
+
+
 def meter(given: dict[str, Any]) -> dict[str, Any]:
-    return {"page_size": 2, **{{"from": "start", "to": "end"}.get(name, name): it for name, it in given.items()}}
+    return {"page_size": 2, **keywords(given)}
 
 
 def steps(start: str, end: str, step: str, tz: str) -> dict[str, str]:
@@ -65,6 +69,7 @@ async def run(client, method, args):
         "readings": lambda tenant, given: client.readings(tenant, **meter(given)),
         "meter": lambda tenant, given: client.meter(tenant, **meter(given)),
         "meter_by_tenant": lambda prefix, given: client.meter_by_tenant(prefix=prefix, **meter(given)),
+        "meter_total": lambda prefix, given: client.meter_total(prefix=prefix, **keywords(given)),
         "why": lambda *call: why(client, *call),
     }
     result = (adapters.get(method) or getattr(client, method))(*args)

@@ -7,7 +7,7 @@
 import { Deadline } from "./deadline.js";
 import { deliver, failuresOf } from "./delivery.js";
 import { DeliveryError, HeadcountError, InexactError, RequestError } from "./errors.js";
-import { joined, select, type Page } from "./meters.js";
+import { joined, select, totalOf, type Page, type TotalAnswer } from "./meters.js";
 import { Queue } from "./queue.js";
 import { amountsOf, decimal, name as meterName } from "./readings.js";
 import { OF_LISTS, route } from "./routes.js";
@@ -27,12 +27,14 @@ import type {
   Lookup,
   MeterNames,
   MeterQuery,
+  MeterTotal,
   MeterUsage,
   NewReading,
   Paging,
   ReadingLookup,
   ReadOptions,
   TenantCount,
+  TotalQuery,
   Usage,
   UsageQuery,
 } from "./types.js";
@@ -285,7 +287,7 @@ export class Client {
     const { of, by, where, pageSize, ...period } = asked;
     const names = { tenant: encodable(tenant), meter: meterName(meter) };
     const { path, query: named } = route("/items/{tenant}/meters/{meter}", "/tenant/meter", names);
-    const query = new URLSearchParams([...named, ...toQuery({ ...period, limit: pageSize ?? PAGE_SIZE_MAX })]);
+    const query = new URLSearchParams([...named, ...toQuery({ ...period, limit: limitOf(pageSize, asked.top) })]);
     select(query, by, where, of);
     const call = begin(is(tenant), asked);
     for await (const usage of joined(meter, query, () => this.#read<Page>(path, query, call))) return usage;
@@ -295,12 +297,22 @@ export class Client {
   /** The invoice run: iterates over the tenants that have a meter, each with all its groups. */
   async *meterByTenant(meter: string, asked: InvoiceQuery & ReadOptions): AsyncGenerator<MeterUsage, void> {
     const { of, by, where, pageSize, atLeast, ...rest } = asked;
-    const query = toQuery({ ...rest, limit: pageSize ?? PAGE_SIZE_MAX });
+    const query = toQuery({ ...rest, limit: limitOf(pageSize, asked.top) });
     select(query, by, where, of);
     if (atLeast !== undefined) query.set("at_least", decimal("atLeast", atLeast));
     const path = `/meters/${encodeURIComponent(meterName(meter))}`;
     const call = begin(hasPrefix(query), asked);
     yield* joined(meter, query, () => this.#read<Page>(path, query, call));
+  }
+
+  /** Adds up a meter over the tenants that the key may read. */
+  async meterTotal(meter: string, asked: TotalQuery & ReadOptions): Promise<MeterTotal> {
+    const { by, where, ...rest } = asked;
+    const query = toQuery(rest);
+    select(query, by, where);
+    const path = `/meters/${encodeURIComponent(meterName(meter))}/total`;
+    const answer = await this.#read<TotalAnswer>(path, query, begin(hasPrefix(query), asked));
+    return exact(answer, totalOf(meter, answer));
   }
 
   /** Returns what to await. */
@@ -414,6 +426,11 @@ export class Client {
 
 function begin(concerns: Concern, options?: ReadOptions): Call {
   return { concerns, deadline: new Deadline(options?.deadlineMs), flush: options?.flush ?? true };
+}
+
+/** A ranking has no pages, and the service refuses `limit` with `top`. */
+function limitOf(pageSize: number | undefined, top: number | undefined): number | undefined {
+  return top === undefined ? (pageSize ?? PAGE_SIZE_MAX) : undefined;
 }
 
 function withTokens(given: URLSearchParams, tokens: readonly string[], strong: boolean): URLSearchParams {

@@ -5,7 +5,7 @@
 import { InexactError, RequestError } from "./errors.js";
 import { log } from "./log.js";
 import { dimension, entries, name } from "./readings.js";
-import type { MeterGroup, MeterQuery, MeterUsage } from "./types.js";
+import type { MeterGroup, MeterQuery, MeterTotal, MeterUsage } from "./types.js";
 
 type Begun = Omit<MeterUsage, "groups" | "warnings"> & { groups?: MeterGroup[]; continued?: undefined };
 
@@ -20,6 +20,8 @@ export type Page = { meter: string; next_cursor?: string; warnings?: string[]; e
   | { tenants: (Begun | Continued)[] }
   | Begun
 );
+
+export type TotalAnswer = { meter: string } & Pick<MeterTotal, "total" | "buckets"> & Partial<MeterTotal>;
 
 /** Adds the parameters `by`, `where` and `of`. */
 export function select(
@@ -50,8 +52,7 @@ export async function* joined(
   for (;;) {
     const page = await read();
     const { next_cursor: cursor, warnings = [] } = page;
-    // The path of all tenants has no twin with a query.
-    if (page.meter !== meter) throw unexpected("the response has another meter; check the proxy's paths");
+    checkMeter(page, meter);
     if (cursor && cursor === query.get("cursor")) {
       throw unexpected("a page repeats; check that no proxy ignores the query");
     }
@@ -79,6 +80,17 @@ export async function* joined(
     query.set("cursor", cursor);
   }
   if (last) yield last;
+}
+
+export function totalOf(meter: string, answer: TotalAnswer): MeterTotal {
+  checkMeter(answer, meter);
+  const { total, buckets, groups = [], warnings = [] } = answer;
+  return { total, buckets, groups, warnings };
+}
+
+/** The routes of all tenants take the meter only in the path, where a proxy could change the name. */
+function checkMeter(answer: { meter: string }, meter: string): void {
+  if (answer.meter !== meter) throw unexpected("the response has another meter; check the proxy's paths");
 }
 
 function usageOf({ tenant, total, buckets, groups = [], erased }: Begun, warnings: string[]): MeterUsage {

@@ -8,9 +8,11 @@ const CHANGES_IN_PATH = /[^ -~\x80-\uffff]|[/\\%?#;]|^ |[ .]$/;
 const OF_METERS = /^\/(?:readings|meters|items\/[^/]+\/(?:readings|meters)|tenant\/(?:reading|meters?))(?:[/?]|$)/;
 export const OF_LISTS = /^\/(?:items\/[^/]+|tenant)\/readings(?:\?|$)/;
 const OF_COHORTS = /^\/(?:items\/[^/]+|tenant)\/cohorts(?:\?|$)/;
+const OF_TOTALS = /^\/meters\/[^/?]+\/total(?:\?|$)/;
 /** The first match counts. */
 const FEATURES = [
   [OF_LISTS, "lists of readings"],
+  [OF_TOTALS, "totals of all tenants"],
   [OF_METERS, "readings and meters"],
   [OF_COHORTS, "cohorts"],
 ] as const;
@@ -44,6 +46,8 @@ function explanation(target: string, { status, message }: RequestError): string 
   const feature = FEATURES.find(([paths]) => paths.test(target))?.[1];
   // Only usage has windows, in any release.
   if (!feature && message.startsWith('400: Unknown parameter "window"')) return lacks("rolling windows");
+  const canRank = OF_METERS.test(target) && !OF_LISTS.test(target);
+  if (canRank && message.startsWith('400: Unknown parameter "top"')) return lacks("rankings");
   if (status !== 404) return undefined;
   if (feature) return `${lacks(feature)}; or the URL is not that of a coordinator, or a proxy hides the path`;
   if (!/^\/tenant[/?]/.test(target)) return undefined;

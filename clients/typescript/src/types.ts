@@ -189,6 +189,11 @@ export interface MeterQuery extends Omit<Period, "measure"> {
   by?: string | readonly string[];
   /** For each name, the dimension that a reading must have, or several of which it must have one. Null is none. */
   where?: Readonly<Record<string, NonNullable<Dimension> | null | readonly (NonNullable<Dimension> | null)[]>>;
+  /**
+   * From 1 to 1,000: only the greatest groups of `by`, greatest first. The total still covers all groups.
+   * `meterByTenant` ranks the tenants instead, and then takes no `by`. A ranking has no pages.
+   */
+  top?: number;
   /** The most tenants, and the most groups, in a response. Default: 10,000, the greatest. */
   pageSize?: number;
 }
@@ -221,6 +226,11 @@ export interface InvoiceQuery extends MeterQuery, Paging {
   atLeast?: Amount;
 }
 
+export interface TotalQuery extends Omit<MeterQuery, "measure" | "of" | "pageSize">, Pick<Paging, "prefix"> {
+  /** Default: the sum. Other measures do not add up. */
+  measure?: "sum" | "count";
+}
+
 /** A part of a period. Its value is a decimal; without readings, `max` and `latest` have none. */
 export interface MeterBucket {
   from: string;
@@ -233,6 +243,17 @@ export interface MeterGroup {
   dimensions: Record<string, string | null>;
   total: string | null;
   buckets: MeterBucket[];
+}
+
+/** The amounts of a meter, added up over tenants. */
+export interface MeterTotal {
+  /** A decimal. */
+  total: string;
+  buckets: MeterBucket[];
+  /** Empty without `by`. */
+  groups: MeterGroup[];
+  /** The service's doubts about the request, such as a mistyped meter. */
+  warnings: string[];
 }
 
 export interface MeterUsage {

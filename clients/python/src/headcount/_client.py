@@ -34,6 +34,7 @@ from ._types import (
     Measure,
     MeterMeasure,
     MeterNames,
+    MeterTotal,
     MeterUsage,
     Name,
     Order,
@@ -41,6 +42,7 @@ from ._types import (
     RequestError,
     Step,
     TenantCount,
+    TotalMeasure,
     Usage,
     Where,
 )
@@ -389,6 +391,7 @@ class Client(_Base):
         of: str | None = None,
         by: str | Iterable[str] = (),
         where: Where | None = None,
+        top: int | None = None,
         page_size: int | None = None,
         deadline: float | None = None,
         flush: bool = True,
@@ -398,10 +401,11 @@ class Client(_Base):
         The period is given as for `usage`, but may begin and end at any millisecond.
         `where={"model": ["large", None], "region": "eu"}` selects the large model or none, in that region.
         `measure="distinct", of="user"` counts each user once per bucket, group and total.
+        `by="user", top=10` returns only the ten greatest groups, greatest first; the total still covers all users.
         Convert a digest with `int` before any arithmetic: `Decimal` rounds results to 28 digits by default.
         """
         period = _reads.period(start, end, step, tz, measure)
-        read = _meters.meter(tenant, meter, _meters.selection(period, by, where, page_size, of))
+        read = _meters.meter(tenant, meter, _meters.selection(period, by, where, page_size, of, top))
         limit = Deadline(deadline)
         usage = self._read(read, limit, flush)
         while read.has_more:
@@ -420,15 +424,39 @@ class Client(_Base):
         of: str | None = None,
         by: str | Iterable[str] = (),
         where: Where | None = None,
+        top: int | None = None,
         at_least: Amount | None = None,
         prefix: Name = "",
         page_size: int | None = None,
         deadline: float | None = None,
         flush: bool = True,
     ) -> Iterator[MeterUsage]:
-        """Iterate over the tenants that have a meter, or a total of `at_least`, each with all its groups."""
-        selection = _meters.selection(_reads.period(start, end, step, tz, measure), by, where, page_size, of)
+        """Iterate over the tenants that have a meter, or a total of `at_least`, each with all its groups.
+
+        `top=10` yields only the ten greatest tenants, greatest first, and excludes `by`.
+        """
+        selection = _meters.selection(_reads.period(start, end, step, tz, measure), by, where, page_size, of, top)
         return self._pages(_meters.meter_by_tenant(meter, prefix, at_least, selection), Deadline(deadline), flush)
+
+    def meter_total(
+        self,
+        meter: str,
+        start: date | str,
+        end: date | str | None = None,
+        *,
+        step: Step | None = None,
+        tz: str | None = None,
+        measure: TotalMeasure = "sum",
+        by: str | Iterable[str] = (),
+        where: Where | None = None,
+        top: int | None = None,
+        prefix: Name = "",
+        deadline: float | None = None,
+        flush: bool = True,
+    ) -> MeterTotal:
+        """Add up a meter over the tenants that the key may read. `top` keeps only the greatest groups of `by`."""
+        selection = _meters.selection(_reads.period(start, end, step, tz, measure), by, where, None, top=top)
+        return self._read(_meters.meter_total(meter, prefix, selection), Deadline(deadline), flush)
 
     def _pages(self, read: _reads.Read[list[T]], deadline: Deadline, flush: bool) -> Iterator[T]:
         while read.has_more:
@@ -670,6 +698,7 @@ class AsyncClient(_Base):
         of: str | None = None,
         by: str | Iterable[str] = (),
         where: Where | None = None,
+        top: int | None = None,
         page_size: int | None = None,
         deadline: float | None = None,
         flush: bool = True,
@@ -679,10 +708,11 @@ class AsyncClient(_Base):
         The period is given as for `usage`, but may begin and end at any millisecond.
         `where={"model": ["large", None], "region": "eu"}` selects the large model or none, in that region.
         `measure="distinct", of="user"` counts each user once per bucket, group and total.
+        `by="user", top=10` returns only the ten greatest groups, greatest first; the total still covers all users.
         Convert a digest with `int` before any arithmetic: `Decimal` rounds results to 28 digits by default.
         """
         period = _reads.period(start, end, step, tz, measure)
-        read = _meters.meter(tenant, meter, _meters.selection(period, by, where, page_size, of))
+        read = _meters.meter(tenant, meter, _meters.selection(period, by, where, page_size, of, top))
         limit = Deadline(deadline)
         usage = await self._read(read, limit, flush)
         while read.has_more:
@@ -701,15 +731,39 @@ class AsyncClient(_Base):
         of: str | None = None,
         by: str | Iterable[str] = (),
         where: Where | None = None,
+        top: int | None = None,
         at_least: Amount | None = None,
         prefix: Name = "",
         page_size: int | None = None,
         deadline: float | None = None,
         flush: bool = True,
     ) -> AsyncIterator[MeterUsage]:
-        """Iterate over the tenants that have a meter, or a total of `at_least`, each with all its groups."""
-        selection = _meters.selection(_reads.period(start, end, step, tz, measure), by, where, page_size, of)
+        """Iterate over the tenants that have a meter, or a total of `at_least`, each with all its groups.
+
+        `top=10` yields only the ten greatest tenants, greatest first, and excludes `by`.
+        """
+        selection = _meters.selection(_reads.period(start, end, step, tz, measure), by, where, page_size, of, top)
         return self._pages(_meters.meter_by_tenant(meter, prefix, at_least, selection), Deadline(deadline), flush)
+
+    async def meter_total(
+        self,
+        meter: str,
+        start: date | str,
+        end: date | str | None = None,
+        *,
+        step: Step | None = None,
+        tz: str | None = None,
+        measure: TotalMeasure = "sum",
+        by: str | Iterable[str] = (),
+        where: Where | None = None,
+        top: int | None = None,
+        prefix: Name = "",
+        deadline: float | None = None,
+        flush: bool = True,
+    ) -> MeterTotal:
+        """Add up a meter over the tenants that the key may read. `top` keeps only the greatest groups of `by`."""
+        selection = _meters.selection(_reads.period(start, end, step, tz, measure), by, where, None, top=top)
+        return await self._read(_meters.meter_total(meter, prefix, selection), Deadline(deadline), flush)
 
     async def _pages(self, read: _reads.Read[list[T]], deadline: Deadline, flush: bool) -> AsyncIterator[T]:
         while read.has_more:

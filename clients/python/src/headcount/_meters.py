@@ -21,6 +21,7 @@ from ._types import (
     MeterBucket,
     MeterGroup,
     MeterNames,
+    MeterTotal,
     MeterUsage,
     MeterValue,
     Name,
@@ -84,9 +85,7 @@ def meter(tenant: Name, name: str, params: Json) -> Read[MeterUsage]:
 
 def meter_by_tenant(name: str, prefix: Name, at_least: Amount | None, params: Json) -> Read[list[MeterUsage]]:
     def decode(page: Json) -> list[MeterUsage]:
-        # This path has no twin with a query.
-        if page["meter"] != name:
-            raise RequestError("the response has another meter; check the proxy's paths", 200)
+        _check_meter(page, name)
         # With a mistyped name, there may be no tenant that could have them.
         if not page["tenants"] and (warnings := page.get("warnings")):
             log(logging.WARNING, "the service warns: " + "; ".join(warnings))
@@ -97,8 +96,23 @@ def meter_by_tenant(name: str, prefix: Name, at_least: Amount | None, params: Js
     return _InvoiceRun(f"/meters/{quote(_readings.name(name), safe='')}", decode, params, begins_with(prefix))
 
 
+def meter_total(name: str, prefix: Name, params: Json) -> Read[MeterTotal]:
+    def decode(answer: Json) -> MeterTotal:
+        _check_meter(answer, name)
+        return MeterTotal(Decimal(answer["total"]), _buckets(answer), _groups(answer), answer.get("warnings", []))
+
+    # A total has no pages.
+    params = {**params, "prefix": encodable(prefix), "limit": None}
+    return Read(f"/meters/{quote(_readings.name(name), safe='')}/total", decode, params, begins_with(prefix))
+
+
 def selection(
-    period: Json, by: str | Iterable[str], where: Where | None, limit: int | None, of: str | None = None
+    period: Json,
+    by: str | Iterable[str],
+    where: Where | None,
+    limit: int | None,
+    of: str | None = None,
+    top: int | None = None,
 ) -> Json:
     filters: list[str] = []
     for name, given in (where or {}).items():
@@ -108,8 +122,14 @@ def selection(
         filters += [f"{_readings.name(name)}:{_readings.dimension(name, it)}" for it in texts]
     names = ",".join(map(_readings.name, [by] if isinstance(by, str) else by))
     of = None if of is None else _readings.name(of)
-    limit = PAGE_SIZE_MAX if limit is None else limit
-    return {**period, "of": of, "by": names or None, "where": filters, "limit": limit}
+    size = {"limit": PAGE_SIZE_MAX if limit is None else limit} if top is None else {"top": top}
+    return {**period, "of": of, "by": names or None, "where": filters, **size}
+
+
+def _check_meter(answer: Json, name: str) -> None:
+    """The routes of all tenants take the meter only in the path, where a proxy could change the name."""
+    if answer["meter"] != name:
+        raise RequestError("the response has another meter; check the proxy's paths", 200)
 
 
 def _continues(row: Json) -> bool:

@@ -16,8 +16,14 @@ CHANGES_IN_PATH = re.compile(r"[\x00-\x1f\x7f/\\%?#;]|\A |[ .]\Z")
 OF_METERS = re.compile(r"/(?:readings|meters|items/[^/]+/(?:readings|meters)|tenant/(?:reading|meters?))(?:[/?]|\Z)")
 OF_LISTS = re.compile(r"/(?:items/[^/]+|tenant)/readings(?:\?|\Z)")
 OF_COHORTS = re.compile(r"/(?:items/[^/]+|tenant)/cohorts(?:\?|\Z)")
+OF_TOTALS = re.compile(r"/meters/[^/?]+/total(?:\?|\Z)")
 # The first match counts.
-FEATURES = ((OF_LISTS, "lists of readings"), (OF_METERS, "readings and meters"), (OF_COHORTS, "cohorts"))
+FEATURES = (
+    (OF_LISTS, "lists of readings"),
+    (OF_TOTALS, "totals of all tenants"),
+    (OF_METERS, "readings and meters"),
+    (OF_COHORTS, "cohorts"),
+)
 
 
 class Route(NamedTuple):
@@ -39,6 +45,8 @@ def explain(path: str, status: int, detail: str) -> str:
     """Explain the refusal of a release that lacks a feature, or takes names only in paths."""
     if status == 400 and detail.startswith('Unknown parameter "window"'):
         return "the release of the service has no rolling windows yet, so upgrade the service"
+    if status == 400 and detail.startswith('Unknown parameter "top"'):
+        return "the release of the service has no rankings yet, so upgrade the service"
     feature = next((name for paths, name in FEATURES if paths.match(path)), None)
     if status == 404 and feature:
         return (

@@ -14,6 +14,7 @@ Name = Union[str, SupportsIndex, UUID]
 Step = Literal["15m", "hour", "day", "week", "month", "year"]
 Measure = Literal["distinct", "new"]
 MeterMeasure = Literal["sum", "count", "max", "latest", "distinct", "digest"]
+TotalMeasure = Literal["sum", "count"]
 Order = Literal["asc", "desc"]
 # A float stands for its `repr`, the shortest decimal that reads back as it.
 Amount = Union[Decimal, SupportsIndex, float, str]
@@ -186,6 +187,17 @@ class MeterUsage:
     groups: list[MeterGroup] = field(default_factory=list)
     erased: bool = False
     # What the service finds doubtful about the period.
+    warnings: list[str] = field(default_factory=list)
+
+
+@dataclass(frozen=True)
+class MeterTotal:
+    """The amounts of a meter, added up over tenants."""
+
+    total: Decimal
+    buckets: list[MeterBucket]
+    groups: list[MeterGroup] = field(default_factory=list)
+    # The service's doubts about the request, such as a mistyped meter.
     warnings: list[str] = field(default_factory=list)
 
 
