@@ -76,8 +76,8 @@ spec:
             timeoutSeconds: 2
           # docs/kubernetes.md derives the memory.
           resources:
-            requests: {cpu: "1", memory: 2560Mi}
-            limits: {memory: 2560Mi}
+            requests: {cpu: "1", memory: 3072Mi}
+            limits: {memory: 3072Mi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

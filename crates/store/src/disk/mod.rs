@@ -223,6 +223,7 @@ mod legacy;
 pub(crate) mod memtable;
 pub(crate) mod meters;
 mod repair;
+pub(crate) mod rollup;
 mod run;
 #[cfg(any(test, feature = "test-util"))]
 mod sample;
@@ -375,6 +376,12 @@ impl DiskOptions {
     /// for the small run and the checkpoint of their purge.
     fn last_reserve_bytes(&self) -> u64 {
         self.journal_ahead_bytes.min(JOURNAL_AHEAD_BYTES_DEFAULT) / 2 + FLUSH_BYTES
+    }
+
+    /// Memory for cached rollups, in bytes, in addition to the limit. Building a rollup can take as
+    /// much again.
+    fn rollups_bytes_max(&self) -> usize {
+        self.memory_bytes_max / 4
     }
 
     /// Memory for the counts that were read last, in bytes.

@@ -16,7 +16,7 @@ mod numbers;
 pub(crate) mod projection;
 pub(crate) mod record;
 pub(crate) mod summary;
-mod texts;
+pub(crate) mod texts;
 
 use std::cmp::Ordering;
 use std::ops::Range;

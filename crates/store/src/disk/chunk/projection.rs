@@ -100,6 +100,17 @@ impl Projection {
         self.matches[at] && (self.kind != Kind::Summary || !self.dimensions.iter().any(is_dropped))
     }
 
+    /// What a row adds to a sum; 0 if no field is wanted. A summary's sums have their signs already.
+    #[inline]
+    pub(crate) fn signed_value(&self, at: usize) -> Decimal {
+        let value = self.values.get(at).copied().unwrap_or_default();
+        if self.kind == Kind::Line && self.counts[at] < 0 {
+            -value
+        } else {
+            value
+        }
+    }
+
     /// The stretch of a summary row.
     pub(crate) fn stretch(&self, at: usize) -> Stretch {
         Stretch::of(self.times_ms[at], self.revisions[at])

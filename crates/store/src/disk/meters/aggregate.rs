@@ -5,13 +5,15 @@
 
 use super::groups::{Addend, Groups};
 use super::query::{Query, Row};
+use super::rollups::Plan;
 use super::scanner::{Access, Scanner};
 use super::work::Stop;
 use crate::disk::chunk::Kind;
 use crate::disk::chunk::projection::Projection;
 use crate::disk::chunk::summary::Stretch;
+use crate::disk::rollup::{self, Totals};
 use headcount_model::{
-    Aggregate, Cell, Digest, GroupKey, METER_CELLS_MAX, TenantCells, TenantName,
+    Aggregate, Cell, Digest, GroupKey, METER_CELLS_MAX, PageOf, TenantCells, TenantName,
 };
 
 /// The group limit of an extra pass, needed when cancelled groups took up the previous pass's
@@ -21,14 +23,14 @@ const PASS_GROUPS_MAX: usize = 10_000;
 /// What a row contributes to its bucket.
 #[inline]
 fn cell_of(aggregate: Aggregate, rows: &Projection, at: usize) -> Cell {
-    // A summary's sums have their signs already.
+    // A summary's digests have their signs already.
     let is_negated = rows.kind == Kind::Line && rows.counts[at] < 0;
     Some(match aggregate {
         Aggregate::Distinct => return None,
         Aggregate::Count => (0, rows.counts[at].into()),
         Aggregate::Digest if is_negated => (0, (-Digest::from(rows.values[at])).into()),
-        Aggregate::Sum if is_negated => (0, -rows.values[at]),
-        Aggregate::Sum | Aggregate::Max | Aggregate::Digest => (0, rows.values[at]),
+        Aggregate::Sum => (0, rows.signed_value(at)),
+        Aggregate::Max | Aggregate::Digest => (0, rows.values[at]),
         Aggregate::Latest => (rows.times_ms[at], rows.values[at]),
     })
 }
@@ -78,6 +80,34 @@ fn add_rows(query: &Query<'_>, projection: &Projection, rows: &[Row], groups: &m
     subtotals.into_iter().flatten().for_each(flush);
 }
 
+/// Adds the rollups of a sum or a count, which has one bucket and one dimension.
+fn add_rollups(asked: &PageOf, plan: &Plan, after: Option<&GroupKey>, groups: &mut Groups) {
+    let addend = |Totals { count, sum }| {
+        let is_count = asked.aggregate == Aggregate::Count;
+        let cell = Some((0, if is_count { count.into() } else { sum }));
+        Addend {
+            bucket: 0,
+            count,
+            cell,
+        }
+    };
+    let allowed = asked.filter.values().next();
+    for rollup in &plan.rollups {
+        let filtered = allowed.into_iter().flatten();
+        let filtered = filtered.map(|text| (Some(text.as_str()), rollup.get(text.as_bytes())));
+        let all = allowed.is_none().then_some((None, rollup.totals));
+        for (text, totals) in filtered.chain(all).filter(|(_, totals)| !totals.is_zero()) {
+            groups.add(text.into_iter().take(asked.by.len()), &addend(totals));
+        }
+    }
+    if allowed.is_none() {
+        let after = after.and_then(|key| key.first()).map(String::as_bytes);
+        let entries = rollup::merged(&plan.rollups, after);
+        let text = |key| str::from_utf8(key).unwrap_or_default();
+        groups.add_ascending(entries.map(|(key, totals)| (text(key), addend(totals))));
+    }
+}
+
 /// A summary has digests only of all its groups together.
 fn digest_access(query: &Query<'_>, stretch: Stretch) -> Access {
     if stretch.has_digests && query.wanted.names.is_empty() {
@@ -91,12 +121,16 @@ fn digest_access(query: &Query<'_>, stretch: Stretch) -> Access {
 pub(super) fn read(
     scanner: &mut Scanner<'_>,
     tenant: &TenantName,
+    plan: &Plan,
     mut after: Option<GroupKey>,
     groups_max: usize,
 ) -> Result<TenantCells, Stop> {
     let (query, mut found, mut held_max) = (scanner.query, Vec::new(), groups_max);
     loop {
         let mut groups = Groups::new(query.asked, after.as_ref(), held_max);
+        if query.counted.is_none() && !plan.rollups.is_empty() {
+            add_rollups(query.asked, plan, after.as_ref(), &mut groups);
+        }
         let add = &mut |projection: &Projection, rows: Vec<Row>| {
             add_rows(query, projection, &rows, &mut groups);
             Ok(())
@@ -111,7 +145,7 @@ pub(super) fn read(
                 add,
             ),
             Aggregate::Sum | Aggregate::Count | Aggregate::Distinct => {
-                scanner.scan(tenant, &query.times_ms, &|_, _| Access::Summary, add)
+                scanner.scan_except(tenant, &plan.covered, Access::Summary, add)
             }
             Aggregate::Max => scanner.scan_live(tenant, Access::Summary, add),
             Aggregate::Latest => scanner.scan_live(tenant, Access::Lines, add),

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use super::lookup::RecordLookup;
 use super::query::Query;
+use super::rollups::{Planner, source_query};
 use super::scanner::Scanner;
 use super::work::{GivesUp, Stop, Work};
 use super::{list, page};
@@ -16,13 +17,14 @@ use crate::StoreError;
 use crate::disk::chunk::record::Record;
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::memtable::meters::Meters;
+use crate::disk::rollup::cache::RollupCache;
 use crate::disk::run::Run;
 use crate::disk::run::row::SEPARATOR;
 use crate::disk::run::row_merge::{RowBuffer, RowMerge};
 use crate::disk::run::section::{Section, past, tenant_of};
 use headcount_model::{
-    BY_ID_BYTES_MAX, ErasedTenants, ItemHash, METER_NAMES_MAX, MeterQuestion, Metered, PageEnd,
-    PageOf, TenantName, TenantSpan, names_in,
+    BY_ID_BYTES_MAX, ErasedTenants, ItemHash, METER_NAMES_MAX, MeterPage, MeterQuestion, Metered,
+    PageEnd, PageOf, TenantName, TenantSpan, names_in,
 };
 
 /// A query in progress, with the data that it has taken from the memtables.
@@ -37,6 +39,7 @@ pub(crate) struct Begun {
     ids: u64,
     /// The threads that read a page of many tenants; 0 for the calling thread.
     pub(crate) threads: usize,
+    pub(crate) rollups: Option<Arc<RollupCache>>,
 }
 
 impl Begun {
@@ -50,6 +53,7 @@ impl Begun {
             records: BTreeMap::new(),
             ids,
             threads: 0,
+            rollups: None,
         }
     }
 
@@ -103,10 +107,7 @@ impl Begun {
         }
         match &self.question {
             MeterQuestion::Page(asked) | MeterQuestion::PageBetween(asked) => {
-                let (tenants, query) = (self.tenants(asked, runs, work)?, Query::new(asked));
-                let end = self.horizon.clone().map(PageEnd::after);
-                let scanner = || Scanner::new(&query, runs, &self.memory, work);
-                found.page = page::read(asked, (&tenants, end), self.threads, scanner)?;
+                found.page = self.page(asked, runs, work)?;
             }
             MeterQuestion::Names(tenant) => {
                 self.add_names(&[TenantSpan::One(tenant.clone())], runs, work, &mut found)?;
@@ -133,6 +134,24 @@ impl Begun {
             MeterQuestion::List(asked) => found.list = list::page(asked, runs, &self.memory, work)?,
         }
         Ok(found)
+    }
+
+    fn page(&self, asked: &PageOf, runs: &[Arc<Run>], work: &Work<'_>) -> Result<MeterPage, Stop> {
+        let (tenants, query) = (self.tenants(asked, runs, work)?, Query::new(asked));
+        let end = self.horizon.clone().map(PageEnd::after);
+        let source = source_query(asked);
+        let source = source.as_ref().map(Query::new);
+        let readers = || {
+            let planner = self
+                .rollups
+                .as_ref()
+                .zip(source.as_ref())
+                .map(|(cache, source)| {
+                    Planner::new(asked, cache, Scanner::new(source, runs, &[], work))
+                });
+            (Scanner::new(&query, runs, &self.memory, work), planner)
+        };
+        page::read(asked, (&tenants, end), self.threads, readers)
     }
 
     fn record(

@@ -7,20 +7,25 @@
 
 use std::hash::BuildHasher;
 use std::ops::Range;
+use std::sync::Arc;
 
 use hashbrown::hash_table::Entry;
 use hashbrown::{DefaultHashBuilder, HashTable};
 
 use super::query::{Query, Row};
-use super::scanner::{Access, Scanner};
+use super::rollups::{self, Plan};
+use super::scanner::{Access, Scanner, Visit};
 use super::work::Stop;
 use crate::disk::chunk::projection::Projection;
+use crate::disk::rollup::{self, KeyKind, Rollup};
 use headcount_model::{Fit, GroupKey, ItemHash, Member, TenantCells, TenantName};
 
 /// The most values of a batch: with one more chunk, they fit a table of 2^17 slots.
 const BATCH_VALUES_MAX: usize = 110_000;
 /// The bytes of texts that a batch may have for each of these.
 const VALUE_BYTES: usize = 40;
+/// The memory for each of these values while the lines without a cached rollup are rolled up.
+const ROLLED_UP_BYTES: usize = 128;
 
 /// A value in a bucket and a group. Its text is a range of the batch's texts.
 struct Occurrence {
@@ -105,10 +110,26 @@ fn groups_of(
     })
 }
 
+/// Adds the values whose count over all `rollups` is positive.
+fn add_rollups(rollups: &[Arc<Rollup>], cells: &mut TenantCells, members_max: usize) -> Fit {
+    let live = rollup::merged(rollups, None).filter(|(_, totals)| totals.count > 0);
+    let hashes = live.filter_map(|(key, _)| key.try_into().ok());
+    let mut members = hashes.map(|hash| Member::new(ItemHash(hash), 0, None));
+    loop {
+        let batch = members.by_ref().take(members_max.min(BATCH_VALUES_MAX) + 1);
+        let batch: Vec<_> = batch.collect();
+        let fit = cells.add_values(&batch, members_max);
+        if batch.is_empty() || fit == Fit::Nothing {
+            return fit;
+        }
+    }
+}
+
 /// Adds the tenant's values to `cells`, if the query counts any.
 pub(super) fn collect(
     scanner: &mut Scanner<'_>,
     tenant: &TenantName,
+    plan: &Plan,
     cells: &mut TenantCells,
     members_max: usize,
 ) -> Result<Fit, Stop> {
@@ -116,6 +137,15 @@ pub(super) fn collect(
     let Some(counted) = query.counted else {
         return Ok(fit);
     };
+    if !plan.rollups.is_empty() {
+        let bytes_max = members_max.min(BATCH_VALUES_MAX) * ROLLED_UP_BYTES;
+        let scan =
+            |visit: Visit<'_>| scanner.scan_except(tenant, &plan.covered, Access::Lines, visit);
+        if let Some(rest) = rollups::build(KeyKind::Hash, bytes_max, scan)? {
+            let all = [&plan.rollups[..], &[Arc::new(rest)]].concat();
+            return Ok(add_rollups(&all, cells, members_max));
+        }
+    }
     let scanned = scanner.scan_live(tenant, Access::Lines, &mut |lines, rows| {
         let values = &lines.dimensions[counted];
         // For each dictionary code, the cell in which the value was last added.

@@ -18,7 +18,7 @@
 //! an ingest uses temporary runs (`spill`). Flushes and compactions use `merge` and `write`. A
 //! query (`answer`) either merges lines into a page (`list`), or scans the columns that it needs
 //! without merging (`query`, `scanner`, `live`) and computes a measure (`aggregate`, `distinct`)
-//! for each tenant of a `page`.
+//! for each tenant of a `page`. Cached `rollups` stand for the runs that were read before.
 
 mod aggregate;
 pub(crate) mod answer;
@@ -33,6 +33,7 @@ pub(crate) mod merge;
 pub(crate) mod page;
 mod query;
 pub(crate) mod records;
+mod rollups;
 mod scanner;
 pub(crate) mod spill;
 pub(crate) mod staged;

@@ -6,6 +6,7 @@
 
 use parking_lot::Mutex;
 
+use super::rollups::Planner;
 use super::scanner::Scanner;
 use super::work::Stop;
 use super::{aggregate, distinct};
@@ -55,7 +56,7 @@ impl Progress {
 }
 
 fn read_claimed(
-    scanner: &mut Scanner<'_>,
+    (scanner, planner): &mut (Scanner<'_>, Option<Planner<'_>>),
     tenants: &[TenantName],
     progress: &Mutex<Progress>,
 ) -> Result<(), Stop> {
@@ -65,8 +66,13 @@ fn read_claimed(
         let tenant = &tenants[index];
         let after = asked.after.as_ref().filter(|end| end.tenant == *tenant);
         let after = after.and_then(|end| end.group.clone());
-        let mut cells = aggregate::read(scanner, tenant, after, groups_max)?;
-        let fit = distinct::collect(scanner, tenant, &mut cells, members_max)?;
+        let plan = planner.as_mut().map(|planner| planner.plan(tenant));
+        let plan = plan.transpose()?.unwrap_or_default();
+        let mut cells = aggregate::read(scanner, tenant, &plan, after, groups_max)?;
+        let fit = distinct::collect(scanner, tenant, &plan, &mut cells, members_max)?;
+        if let Some(planner) = planner.as_ref().filter(|_| fit == Fit::All) {
+            planner.finish(plan);
+        }
         let mut progress = progress.lock();
         progress.groups += cells.groups.len();
         progress.members += cells.values.members().len();
@@ -83,14 +89,14 @@ pub(super) fn read<'r>(
     asked: &PageOf,
     (tenants, end): (&[TenantName], Option<PageEnd>),
     threads: usize,
-    scanner: impl Fn() -> Scanner<'r> + Sync,
+    readers: impl Fn() -> (Scanner<'r>, Option<Planner<'r>>) + Sync,
 ) -> Result<MeterPage, Stop> {
     let progress = Mutex::new(Progress::default());
     let parallel = (tenants.len() >= PARALLEL_TENANTS_MIN)
         .then(|| PARALLEL.try_lock())
         .flatten();
     on_threads(parallel.as_ref().map_or(0, |_| threads), || {
-        let read = read_claimed(&mut scanner(), tenants, &progress);
+        let read = read_claimed(&mut readers(), tenants, &progress);
         read.inspect_err(|_| progress.lock().has_stopped = true)
     })?;
     let Progress {

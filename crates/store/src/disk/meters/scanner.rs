@@ -73,6 +73,31 @@ impl<'r> Scanner<'r> {
         }
     }
 
+    /// The runs that may have lines in the period.
+    pub(super) fn runs(&self) -> Vec<&'r Run> {
+        self.runs.iter().map(|readers| readers.lines.run).collect()
+    }
+
+    fn pass<'p>(
+        &self,
+        tenant: &'p TenantName,
+        times: &Range<u64>,
+        access: Choose<'p>,
+        visit: Visit<'p>,
+    ) -> Pass<'p>
+    where
+        'r: 'p,
+    {
+        Pass {
+            query: self.query,
+            work: self.work,
+            tenant,
+            times: times.clone(),
+            access,
+            visit,
+        }
+    }
+
     /// Visits lines of both signs within `times`, a subrange of the period, in no order.
     pub(super) fn scan(
         &mut self,
@@ -81,17 +106,45 @@ impl<'r> Scanner<'r> {
         access: Choose<'_>,
         visit: Visit<'_>,
     ) -> Result<(), Stop> {
-        let mut pass = Pass {
-            query: self.query,
-            work: self.work,
-            tenant,
-            times: times.clone(),
-            access,
-            visit,
-        };
-        let memory = self.memory.iter().filter_map(|excerpt| excerpt.get(tenant));
-        (memory.flat_map(|own| &own.lines)).try_for_each(|chunk| pass.read_memory(chunk))?;
+        let mut pass = self.pass(tenant, times, access, visit);
+        pass.read_excerpts(self.memory)?;
         self.runs.iter_mut().try_for_each(|run| pass.read_run(run))
+    }
+
+    /// Like a scan of the whole period, but skips the `covered` times of the runs with these numbers.
+    pub(super) fn scan_except(
+        &mut self,
+        tenant: &TenantName,
+        covered: &[(u64, Range<u64>)],
+        access: Access,
+        visit: Visit<'_>,
+    ) -> Result<(), Stop> {
+        let (period, access): (_, Choose<'_>) = (&self.query.times_ms, &|_, _| access);
+        let mut pass = self.pass(tenant, period, access, visit);
+        pass.read_excerpts(self.memory)?;
+        for run in &mut self.runs {
+            let skipped = covered
+                .iter()
+                .find(|(number, _)| *number == run.lines.run.number);
+            let skipped = skipped.map_or(period.end..period.end, |(_, times)| times.clone());
+            for times in [period.start..skipped.start, skipped.end..period.end] {
+                pass.times = times;
+                pass.read_run(run)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Scans one of the [runs](Self::runs), through its summaries where they fit.
+    pub(super) fn scan_run(
+        &mut self,
+        index: usize,
+        tenant: &TenantName,
+        times: &Range<u64>,
+        visit: Visit<'_>,
+    ) -> Result<(), Stop> {
+        let mut pass = self.pass(tenant, times, &|_, _| Access::Summary, visit);
+        pass.read_run(&mut self.runs[index])
     }
 
     /// Visits the lines that are left after a merge. That is several times slower than a scan,
@@ -102,15 +155,7 @@ impl<'r> Scanner<'r> {
         times: &Range<u64>,
         visit: Visit<'_>,
     ) -> Result<(), Stop> {
-        let (query, access): (_, Choose<'_>) = (self.query, &|_, _| Access::Lines);
-        let mut pass = Pass {
-            query,
-            work: self.work,
-            tenant,
-            times: times.clone(),
-            access,
-            visit,
-        };
+        let mut pass = self.pass(tenant, times, &|_, _| Access::Lines, visit);
         let mut left = Chunk::default();
         self.merge
             .seek(tenant, SortKey::first_at(times.start), Order::Asc)?;
@@ -128,7 +173,7 @@ impl<'r> Scanner<'r> {
     }
 }
 
-fn intersection<T: Ord + Copy>(one: &Range<T>, other: &Range<T>) -> Range<T> {
+pub(super) fn intersection<T: Ord + Copy>(one: &Range<T>, other: &Range<T>) -> Range<T> {
     one.start.max(other.start)..one.end.min(other.end)
 }
 
@@ -186,6 +231,12 @@ impl Pass<'_> {
         Ok(unsummed)
     }
 
+    fn read_excerpts(&mut self, memory: &[Excerpt]) -> Result<(), Stop> {
+        let tenant = self.tenant;
+        let own = memory.iter().filter_map(|excerpt| excerpt.get(tenant));
+        (own.flat_map(|own| &own.lines)).try_for_each(|chunk| self.read_memory(chunk))
+    }
+
     fn read_memory(&mut self, LineChunk { lines, summary }: &LineChunk) -> Result<(), Stop> {
         let period = &self.times.clone();
         let Some(summary) = summary else {
@@ -202,6 +253,9 @@ impl Pass<'_> {
 
     fn read_run(&mut self, run: &mut RunReaders<'_>) -> Result<(), Stop> {
         let period = &self.times.clone();
+        if intersection(period, &run.lines.run.rows.times_ms()).is_empty() {
+            return Ok(());
+        }
         let mut next = (run.summaries).seek(self.tenant, SortKey::first_at(period.start))?;
         if next.is_none() {
             return self.read_lines(&mut run.lines, period);

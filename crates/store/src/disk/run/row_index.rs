@@ -63,6 +63,13 @@ impl RowIndex {
             .is_some_and(|(first, last)| first < range.end && range.start <= last)
     }
 
+    /// Whole quarter-hours that contain all totals and lines of the run, in Unix milliseconds.
+    pub(crate) fn times_ms(&self) -> Range<u64> {
+        self.span.map_or(0..0, |(first, last)| {
+            first.start_ms()..Quarter::new(last.number() + 1).map_or(u64::MAX, Quarter::start_ms)
+        })
+    }
+
     pub(crate) fn blocks(&self) -> u64 {
         self.begins.len() as u64
     }

@@ -27,6 +27,7 @@ impl Shared {
             .frozen
             .iter()
             .for_each(|frozen| begun.add(&frozen.read().meters));
+        begun.rollups = Some(Arc::clone(&self.rollups));
         // Another thread would make a simulation depend on its timing.
         let has_threads = self.background == Background::Threads;
         begun.threads = if has_threads {

@@ -314,6 +314,44 @@ impl Known {
         }
     }
 
+    /// The second read builds or uses the rollups that the first read lacked.
+    fn check_twice(&self, stores: &[impl StoreReader], asked: &PageOf) {
+        let expected = self.table(asked);
+        for read in 1..=2 {
+            assert_eq!(pages(stores, asked.clone()), expected, "{read}: {asked:?}");
+        }
+    }
+
+    /// Reads what rollups can answer. The period changes rarely, so that cached rollups meet later
+    /// commits, compactions and purges.
+    fn check_rollups(&self, stores: &[impl StoreReader], turn: usize) {
+        let [from, _, to] = BOUNDARIES_MS[turn / 4 % 3];
+        let grouped = PageOf {
+            meter: ["a", "a", "ab"][turn % 3].to_owned(),
+            aggregate: [Aggregate::Sum, Aggregate::Count][turn % 2],
+            by: vec![["d", "d", "e"][turn / 2 % 3].to_owned()],
+            limits: (9, 2 * self.page_min()),
+            ..total_between(from, to)
+        };
+        let filtered = PageOf {
+            by: grouped.by[..turn / 3 % 2].to_vec(),
+            filter: filter(1 + turn / 2 % 2),
+            ..grouped.clone()
+        };
+        let distinct = PageOf {
+            aggregate: Aggregate::Distinct,
+            distinct: Some(DistinctOf {
+                name: grouped.by[0].clone(),
+                members_max: [9_000, 2][turn / 3 % 2],
+            }),
+            by: Vec::new(),
+            ..grouped.clone()
+        };
+        for asked in [filtered, grouped, distinct] {
+            self.check_twice(stores, &asked);
+        }
+    }
+
     fn check(&self, stores: &[impl StoreReader], turn: usize) {
         let names = |text: &str| Vec::from_iter(text.split_terminator(',').map(str::to_owned));
         for (at, aggregate) in (turn..).zip(Aggregate::ALL) {
@@ -336,12 +374,9 @@ impl Known {
                 after: None,
                 limits: [(1, self.page_min()), (2, 3 * self.page_min()), (9, 99)][at / 3 % 3],
             };
-            assert_eq!(
-                pages(stores, asked.clone()),
-                self.table(&asked),
-                "{asked:?}"
-            );
+            self.check_twice(stores, &asked);
         }
+        self.check_rollups(stores, turn);
         self.check_lists(stores, turn);
         for (at, id, reading, _) in self.counting("a").into_iter().step_by(17) {
             let found = ask(stores, &MeterQuestion::Versions(tenant(at), hash(id))).versions;
@@ -391,6 +426,22 @@ impl Known {
     }
 }
 
+/// The sum of the meter `a` of all tenants, in one bucket.
+fn total_between(from_ms: u64, to_ms: u64) -> PageOf {
+    PageOf {
+        tenants: vec![TenantSpan::Prefix(String::new())],
+        meter: "a".to_owned(),
+        aggregate: Aggregate::Sum,
+        distinct: None,
+        period: Period::new([from_ms, to_ms].map(Quarter::of_ms).into()).expect("valid"),
+        instants_ms: vec![from_ms, to_ms],
+        by: Vec::new(),
+        filter: BTreeMap::new(),
+        after: None,
+        limits: (9, 99),
+    }
+}
+
 /// The sum of the answers of some partitions.
 fn ask(stores: &[impl StoreReader], question: &MeterQuestion) -> Metered {
     let mut sum = Metered::default();
@@ -437,7 +488,7 @@ fn pages(stores: &[impl StoreReader], mut asked: PageOf) -> Table {
                 .into_iter()
                 .map(|(key, cells)| (Some(key), cells));
             for (group, cells) in groups.chain(is_new.then_some((None, cells.buckets))) {
-                let values = [&cells[..1], &cells[1..2], &cells]
+                let values = [&cells[..1], &cells[1..asked.period.buckets()], &cells]
                     .map(|cells| asked.aggregate.value(cells))
                     .into();
                 assert_eq!(
@@ -713,6 +764,31 @@ fn summaries_and_many_chunks_answer_as_the_model_does() {
         &[many(1, 500..505, 3), many(2, 900..903, 3)].concat(),
     );
     (6..11).for_each(|turn| known.check_one(&store, turn));
+}
+
+#[test]
+fn a_rollup_is_built_by_the_second_read_serves_later_ends_and_goes_with_its_run() {
+    let options = DiskOptions {
+        memory_bytes_max: 16 << 20,
+        ..sample::options()
+    };
+    let (mut store, mut known) = (open_with(&SimFiles::new(), options), Known::default());
+    known.commit(&mut store, &many(1, 0..600, 0));
+    store.checkpoint().expect("frozen");
+    store.rest();
+    // The run also has lines after these ends.
+    for (later_ms, built) in [(0, 0), (1, 1), (400_000, 1), (400_001, 1)] {
+        let asked = PageOf {
+            filter: filter(2),
+            ..total_between(0, 3 * QUARTER_MS + later_ms)
+        };
+        assert_eq!(pages(&[store.reader()], asked.clone()), known.table(&asked));
+        assert_eq!(store.shared.rollups.built(), built);
+        known.commit(&mut store, &many(1, 0..40, 1 + later_ms % 7));
+    }
+    store.purge_readings().expect("begun");
+    store.rest();
+    assert_eq!(store.shared.rollups.built(), 0);
 }
 
 #[test]

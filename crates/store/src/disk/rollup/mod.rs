@@ -1,0 +1,170 @@
+//! Rollups: for each value of one dimension, the signed count and sum of some lines. Runs are
+//! immutable, so the rollup of a tenant's meter in one run and period can be [cached](cache).
+//!
+//! Invariant: adding a rollup equals adding its lines. So an entry is left out only if both its
+//! count and its sum are 0: a run with a corrected amount has a count of 0 and the difference.
+
+pub(crate) mod builder;
+pub(crate) mod cache;
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::collections::binary_heap::PeekMut;
+use std::ops::Add;
+
+use crate::disk::chunk::amounts;
+use crate::util::bytes::{Cursor, put_signed};
+use headcount_model::Decimal;
+
+/// The signed count and sum of some lines.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Totals {
+    pub(crate) count: i64,
+    pub(crate) sum: Decimal,
+}
+
+impl Totals {
+    #[inline]
+    pub(crate) fn is_zero(self) -> bool {
+        self == Self::default()
+    }
+
+    #[inline]
+    fn unpack(packed: &[u8]) -> Self {
+        let mut cursor = Cursor::new(packed);
+        let count = cursor.signed_64().unwrap_or_default();
+        let sum = match cursor.take(cursor.remaining()) {
+            None | Some([]) => Decimal::ZERO,
+            Some(sum) => amounts::nth(sum, 0),
+        };
+        Self { count, sum }
+    }
+}
+
+impl Add for Totals {
+    type Output = Self;
+
+    #[inline]
+    fn add(self, other: Self) -> Self {
+        Self {
+            count: self.count.wrapping_add(other.count),
+            sum: self.sum + other.sum,
+        }
+    }
+}
+
+/// What the entries of a rollup are sorted by.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) enum KeyKind {
+    /// The value's text, for groups and filters. A missing dimension has the empty text.
+    Text,
+    /// The value's hash, for distinct counts. A missing dimension has no entry.
+    Hash,
+}
+
+/// Where an entry's key and its packed totals are in [`Rollup::bytes`].
+#[derive(Clone, Copy)]
+struct Slot {
+    start: u32,
+    key_bytes: u16,
+    totals_bytes: u16,
+}
+
+/// Totals by key, ascending.
+#[derive(Default)]
+pub(crate) struct Rollup {
+    slots: Vec<Slot>,
+    bytes: Vec<u8>,
+    /// The totals of all entries.
+    pub(crate) totals: Totals,
+}
+
+impl Rollup {
+    fn of_sorted<'k>(entries: impl Iterator<Item = (&'k [u8], Totals)>) -> Self {
+        let mut rollup = Self::default();
+        for (key, totals) in entries.filter(|(_, totals)| !totals.is_zero()) {
+            let (start, bytes) = (rollup.bytes.len(), &mut rollup.bytes);
+            bytes.extend_from_slice(key);
+            put_signed(bytes, totals.count.into());
+            if totals.sum != Decimal::ZERO {
+                amounts::put(bytes, totals.sum);
+            }
+            rollup.slots.push(Slot {
+                start: start as u32,
+                key_bytes: key.len() as u16,
+                totals_bytes: (bytes.len() - start - key.len()) as u16,
+            });
+            rollup.totals = rollup.totals + totals;
+        }
+        rollup.slots.shrink_to_fit();
+        rollup.bytes.shrink_to_fit();
+        rollup
+    }
+
+    fn memory_bytes(&self) -> usize {
+        size_of::<Self>() + size_of_val(&*self.slots) + self.bytes.len()
+    }
+
+    #[inline]
+    fn key(&self, slot: Slot) -> &[u8] {
+        &self.bytes[slot.start as usize..][..slot.key_bytes.into()]
+    }
+
+    #[inline]
+    fn totals_in(&self, slot: Slot) -> Totals {
+        let start = slot.start as usize + usize::from(slot.key_bytes);
+        Totals::unpack(&self.bytes[start..][..slot.totals_bytes.into()])
+    }
+
+    /// The totals of one key; zero if there is no entry.
+    pub(crate) fn get(&self, key: &[u8]) -> Totals {
+        let found = self.slots.binary_search_by(|slot| self.key(*slot).cmp(key));
+        found.map_or_else(|_| Totals::default(), |at| self.totals_in(self.slots[at]))
+    }
+}
+
+/// A key behind its first 16 bytes as a number, which decides most comparisons without `memcmp`.
+#[inline]
+fn sort_key(key: &[u8]) -> (u128, &[u8]) {
+    let (mut head, bytes) = ([0; 16], key.len().min(16));
+    head[..bytes].copy_from_slice(&key[..bytes]);
+    (u128::from_be_bytes(head), key)
+}
+
+/// The entries of the sum of `rollups` whose keys are above `after`, ascending.
+pub(crate) fn merged<'r, R: AsRef<Rollup>>(
+    rollups: &'r [R],
+    after: Option<&[u8]>,
+) -> impl Iterator<Item = (&'r [u8], Totals)> + use<'r, R> {
+    let cursor = move |source: usize, at: usize| {
+        let rollup = rollups[source].as_ref();
+        Some(Reverse((
+            sort_key(rollup.key(*rollup.slots.get(at)?)),
+            source,
+            at,
+        )))
+    };
+    let first = rollups
+        .iter()
+        .map(R::as_ref)
+        .enumerate()
+        .filter_map(|(source, rollup)| {
+            let is_passed = |slot: &Slot| Some(rollup.key(*slot)) <= after;
+            cursor(source, rollup.slots.partition_point(is_passed))
+        });
+    let mut heap: BinaryHeap<_> = first.collect();
+    let entries = std::iter::from_fn(move || {
+        let (&Reverse((least, ..)), mut totals) = (heap.peek()?, Totals::default());
+        while let Some(mut top) = heap.peek_mut().filter(|top| top.0.0 == least) {
+            let Reverse((_, source, at)) = *top;
+            let rollup = rollups[source].as_ref();
+            totals = totals + rollup.totals_in(rollup.slots[at]);
+            match cursor(source, at + 1) {
+                Some(next) => *top = next,
+                None => _ = PeekMut::pop(top),
+            }
+        }
+        Some((least.1, totals))
+    });
+    entries.filter(|(_, totals)| !totals.is_zero())
+}
