@@ -13,6 +13,7 @@ mod meters;
 mod node_url;
 mod post;
 mod public;
+mod rankings;
 mod reading;
 mod reading_list;
 mod retries;
@@ -37,6 +38,7 @@ pub use public::{
     CounterFigures, CounterStatus, CountsRequest, Growth, HealthCheck, Nodes, PublicClient,
     TenantCount, TenantGrowth,
 };
+pub use rankings::{MeterTotal, Ranking};
 pub use reading::Reading;
 pub use reading_list::{ListedReading, ReadingsPage, ReadingsRequest};
 pub use retries::Retries;

@@ -92,7 +92,7 @@ pub struct MeterUsage {
     pub total: Option<String>,
     /// All buckets in order, also those without readings.
     pub buckets: Vec<MeterBucket>,
-    /// The groups, in the order of the bytes of their dimensions; none without `by`.
+    /// The groups, in the order of the bytes of their dimensions or ranked; none without `by`.
     #[serde(default)]
     pub groups: Vec<MeterGroup>,
     /// Whether the tenant is erased.
@@ -198,10 +198,17 @@ impl PublicClient {
         cursor: Option<&str>,
     ) -> Result<MeterPage, ClientError> {
         let (target, query) = request.target(tenants, of, cursor)?;
-        let get = self.http.get(endpoint(&self.base, &target)?).query(&query);
+        request.page(tenants, cursor, &self.get_meter(&target, &query).await?)
+    }
+
+    pub(super) async fn get_meter(
+        &self,
+        target: &str,
+        query: &Query,
+    ) -> Result<Value, ClientError> {
+        let get = self.http.get(endpoint(&self.base, target)?).query(query);
         let asked = self.ask(get.timeout(USAGE_TIMEOUT)).await;
-        let answer: Value = asked.map_err(|error| explain(&target, error))?;
-        request.page(tenants, cursor, &answer)
+        asked.map_err(|error| explain(target, error))
     }
 }
 
@@ -223,6 +230,14 @@ impl MeterRequest {
         of: Option<&str>,
         cursor: Option<&str>,
     ) -> Result<(String, Query), ClientError> {
+        let mut query = self.selection(of)?;
+        query.extend(cursor.map(|cursor| ("cursor", cursor.to_owned())));
+        query.push(("limit", self.limit.unwrap_or(PAGE_LIMIT_MAX).to_string()));
+        self.routed(tenants, query)
+    }
+
+    /// The parameters for the period, the measure, the groups and the filters.
+    pub(super) fn selection(&self, of: Option<&str>) -> Result<Query, ClientError> {
         let filtered = self.filters.iter().map(|(name, _)| name);
         check_names(self.by.iter().chain([&self.meter]).chain(filtered))?;
         let mut query = self.period.query();
@@ -232,8 +247,15 @@ impl MeterRequest {
         query.extend(of.map(|name| ("of", name.to_owned())));
         query.extend((!self.by.is_empty()).then(|| ("by", self.by.join(","))));
         query.extend(where_params(&self.filters));
-        query.extend(cursor.map(|cursor| ("cursor", cursor.to_owned())));
-        query.push(("limit", self.limit.unwrap_or(PAGE_LIMIT_MAX).to_string()));
+        Ok(query)
+    }
+
+    /// Returns the target for `tenants`, and adds the parameters that select them.
+    pub(super) fn routed(
+        &self,
+        tenants: &MeterTenants,
+        mut query: Query,
+    ) -> Result<(String, Query), ClientError> {
         let route = match tenants {
             MeterTenants::One(tenant) => Route::meter(tenant, &self.meter)?,
             MeterTenants::All { prefix, at_least } => {
@@ -245,6 +267,14 @@ impl MeterRequest {
         Ok((route.target, query))
     }
 
+    pub(super) fn check_meter(&self, answered: &str) -> Result<(), ClientError> {
+        if answered == self.meter {
+            return Ok(());
+        }
+        let why = "it has another meter; check the proxy's paths";
+        Err(ClientError::Unexpected(why.to_owned()))
+    }
+
     pub(super) fn page(
         &self,
         tenants: &MeterTenants,
@@ -254,9 +284,7 @@ impl MeterRequest {
         let unexpected = |why: &str| ClientError::Unexpected(why.to_owned());
         let malformed = |error: serde_json::Error| unexpected(&error.to_string());
         let head = Head::deserialize(answer).map_err(malformed)?;
-        if head.meter != self.meter {
-            return Err(unexpected("it has another meter; check the proxy's paths"));
-        }
+        self.check_meter(&head.meter)?;
         check_cursor_moves(cursor, head.next_cursor.as_deref())?;
         let (rows, is_continued) = match (tenants, answer["tenants"].as_array()) {
             (MeterTenants::One(_), _) => (std::slice::from_ref(answer), cursor.is_some()),

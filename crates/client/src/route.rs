@@ -20,6 +20,12 @@ const NEEDS_COHORTS: &str = "the release of the service has no cohorts yet, so u
                              the path";
 const NEEDS_WINDOWS: &str = "the release of the service has no rolling windows yet, so upgrade the \
                              service";
+const NEEDS_TOTALS: &str = "the release of the service has no totals yet, so upgrade the service; \
+                            or the URL is not a coordinator's, or a proxy hides the path";
+const NEEDS_RANKINGS: &str =
+    "the release of the service has no rankings yet, so upgrade the service";
+/// How a release without rankings begins to refuse one.
+const UNKNOWN_TOP: &str = "Unknown parameter \"top\"";
 /// How a release without rolling windows begins to refuse one.
 const UNKNOWN_WINDOW: &str = "Unknown parameter \"window\"";
 
@@ -132,6 +138,7 @@ pub(super) fn explain(target: &str, mut error: ClientError) -> ClientError {
             let path = target.split('?').next().unwrap_or_default();
             match Vec::from_iter(path.split('/'))[..] {
                 ["items", _, "readings"] | ["tenant", "readings"] => NEEDS_LISTS.clone_into(detail),
+                ["meters", _, "total"] => NEEDS_TOTALS.clone_into(detail),
                 ["readings" | "meters", ..]
                 | ["items", _, "readings" | "meters", ..]
                 | ["tenant", "reading" | "meter" | "meters"] => NEEDS_METERS.clone_into(detail),
@@ -142,6 +149,9 @@ pub(super) fn explain(target: &str, mut error: ClientError) -> ClientError {
         }
         ClientError::Refused { detail, .. } if detail.starts_with(UNKNOWN_WINDOW) => {
             NEEDS_WINDOWS.clone_into(detail);
+        }
+        ClientError::Refused { detail, .. } if detail.starts_with(UNKNOWN_TOP) => {
+            NEEDS_RANKINGS.clone_into(detail);
         }
         _ => {}
     }

@@ -5,6 +5,7 @@
 mod delivery;
 mod meters;
 mod queue;
+mod rankings;
 mod reading_list;
 mod reads;
 mod session;

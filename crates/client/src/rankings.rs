@@ -1,0 +1,144 @@
+//! Rankings of a meter's groups or tenants, and the total of all tenants.
+//!
+//! Invariant: each call is one request, and rows keep the order of the response.
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::error::ClientError;
+use super::meters::{MeterBucket, MeterGroup, MeterPage, MeterRequest, MeterTenants, MeterUsage};
+use super::public::PublicClient;
+use super::route::Route;
+use super::usage::Query;
+
+/// How many groups or tenants a ranking returns, and what it ranks them by.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Ranking {
+    /// The number of rows, from 1 to 1,000.
+    pub top: usize,
+    /// The dimension whose distinct values are counted. If absent, the request's measure applies.
+    pub of: Option<String>,
+}
+
+impl Ranking {
+    /// The `top` rows with the greatest totals.
+    #[must_use]
+    pub fn top(top: usize) -> Self {
+        Self { top, of: None }
+    }
+
+    /// Ranks by the number of distinct values of the dimension `of`. The request's `measure` must
+    /// be absent or `distinct`.
+    #[must_use]
+    pub fn distinct(mut self, of: impl Into<String>) -> Self {
+        self.of = Some(of.into());
+        self
+    }
+}
+
+/// A meter of several tenants together.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct MeterTotal {
+    /// The time zone.
+    pub tz: String,
+    /// The sum or count of the whole period over all groups, as a decimal.
+    pub total: String,
+    /// All buckets in order, including empty ones.
+    pub buckets: Vec<MeterBucket>,
+    /// The groups in byte order, or ranked with `top`; empty without `by`.
+    #[serde(default)]
+    pub groups: Vec<MeterGroup>,
+    /// Whether the total includes everything that the read requires.
+    pub exact: bool,
+    /// The partitions whose readings are missing, because none of their counters answered.
+    #[serde(default)]
+    pub missing_partitions: Vec<u16>,
+    /// Warnings that the buckets, the meter or a dimension may differ from what was intended.
+    #[serde(default)]
+    pub warnings: Vec<String>,
+}
+
+/// For code that displays pages: the total as a single row, whose tenant is the empty string.
+impl From<MeterTotal> for MeterPage {
+    fn from(total: MeterTotal) -> Self {
+        let row = MeterUsage {
+            tenant: String::new(),
+            total: Some(total.total),
+            buckets: total.buckets,
+            groups: total.groups,
+            erased: false,
+            warnings: total.warnings.clone(),
+        };
+        Self {
+            tz: total.tz,
+            continued: None,
+            tenants: vec![row],
+            next_cursor: None,
+            exact: total.exact,
+            missing_partitions: total.missing_partitions,
+            warnings: total.warnings,
+        }
+    }
+}
+
+impl PublicClient {
+    /// Ranks one tenant's groups, which needs `by`, or all tenants, which excludes `by`. The result
+    /// is a single page, so the request's `limit` is not used.
+    ///
+    /// # Errors
+    /// [`ClientError`]; also if the ranking takes the service more than 60 s.
+    pub async fn meter_ranking(
+        &self,
+        tenants: &MeterTenants,
+        request: &MeterRequest,
+        ranking: &Ranking,
+    ) -> Result<MeterPage, ClientError> {
+        let (target, query) = request.ranking_target(tenants, ranking)?;
+        request.page(tenants, None, &self.get_meter(&target, &query).await?)
+    }
+
+    /// Adds up the sums or counts of the tenants that begin with `prefix`. With `top`, returns only
+    /// that many groups, greatest first. The request's `limit` is not used.
+    ///
+    /// # Errors
+    /// [`ClientError`]; also for more than 10,000 groups, or if the service needs more than 60 s.
+    pub async fn meter_total(
+        &self,
+        prefix: &str,
+        request: &MeterRequest,
+        top: Option<usize>,
+    ) -> Result<MeterTotal, ClientError> {
+        let (target, query) = request.total_target(prefix, top)?;
+        request.total(&self.get_meter(&target, &query).await?)
+    }
+}
+
+impl MeterRequest {
+    pub(super) fn ranking_target(
+        &self,
+        tenants: &MeterTenants,
+        ranking: &Ranking,
+    ) -> Result<(String, Query), ClientError> {
+        let mut query = self.selection(ranking.of.as_deref())?;
+        query.push(("top", ranking.top.to_string()));
+        self.routed(tenants, query)
+    }
+
+    pub(super) fn total_target(
+        &self,
+        prefix: &str,
+        top: Option<usize>,
+    ) -> Result<(String, Query), ClientError> {
+        let mut query = self.selection(None)?;
+        query.push(("prefix", prefix.to_owned()));
+        query.extend(top.map(|top| ("top", top.to_string())));
+        Ok((Route::meter_of_all(&self.meter)?.target + "/total", query))
+    }
+
+    pub(super) fn total(&self, answer: &Value) -> Result<MeterTotal, ClientError> {
+        self.check_meter(answer["meter"].as_str().unwrap_or_default())?;
+        MeterTotal::deserialize(answer).map_err(|error| ClientError::Unexpected(error.to_string()))
+    }
+}
