@@ -135,6 +135,12 @@ Billable events of all tenants in May:
 Tokens by model on each day of this month:
   headcount usage acme --meter tokens --by model --step day
 
+The ten users of a tenant who spent the most tokens this month:
+  headcount usage acme --meter tokens --by user --top 10
+
+Tokens by model, over all tenants:
+  headcount usage --meter tokens --total --by model
+
 Users who spent tokens this month, for each tenant:
   headcount usage --meter tokens --measure distinct --of user")]
     Usage(UsageArgs),

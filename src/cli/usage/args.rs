@@ -101,6 +101,15 @@ pub struct UsageArgs {
     #[arg(long, value_name = "AMOUNT", help_heading = METERS, requires = "meter",
           allow_negative_numbers = true, value_parser = amount)]
     pub at_least: Option<Decimal>,
+    /// Print only the N tenants with the greatest totals, up to 1000. With a tenant or --total,
+    /// rank the groups of --by instead.
+    #[arg(long, value_name = "N", help_heading = METERS, requires = "meter",
+          allow_negative_numbers = true, value_parser = clap::value_parser!(u16).range(1..=1_000))]
+    pub top: Option<u16>,
+    /// Add up the sums or counts of all tenants, or of the tenants with --prefix.
+    #[arg(long, help_heading = METERS, requires = "meter",
+          conflicts_with_all = ["tenant", "at_least"])]
+    pub total: bool,
 }
 
 /// Whether the command line has `--tz`. It adds no flag.
@@ -222,7 +231,41 @@ pub enum UsageFormat {
 impl UsageArgs {
     /// Checks the flags that depend on each other.
     pub(in crate::cli) fn check(&self) -> Result<(), InvalidSetting> {
-        self.check_window().and(self.check_of())
+        self.check_window()?;
+        self.check_total()?;
+        self.check_top()?;
+        self.check_of()
+    }
+
+    /// Whether the output lists tenants, rather than showing one tenant or the total.
+    pub(super) fn lists_tenants(&self) -> bool {
+        self.tenant.is_none() && !self.total
+    }
+
+    /// Checks that the measure of a total adds up.
+    fn check_total(&self) -> Result<(), InvalidSetting> {
+        if self.total && !matches!(self.measure.as_str(), "sum" | "count") {
+            let (key, fault) = ("total", "it needs --measure sum or --measure count");
+            return Err(InvalidSetting { key, fault });
+        }
+        Ok(())
+    }
+
+    /// Checks that a ranking has either tenants or groups to rank.
+    fn check_top(&self) -> Result<(), InvalidSetting> {
+        let fault = match self.top {
+            Some(_) if self.measure == Aggregate::Digest.as_str() => {
+                "digests cannot be ranked; drop --top or --measure"
+            }
+            Some(_) if self.lists_tenants() && !self.by.is_empty() => {
+                "to rank groups, name a tenant or add --total; to rank tenants, drop --by"
+            }
+            Some(_) if !self.lists_tenants() && self.by.is_empty() => {
+                "it needs the dimension to rank; add one such as --by user"
+            }
+            _ => return Ok(()),
+        };
+        Err(InvalidSetting { key: "top", fault })
     }
 
     /// Checks that a meter has both `--measure distinct` and `--of`, or neither.
@@ -258,7 +301,7 @@ impl UsageArgs {
         match (self.json, self.format) {
             (false, format) if format != UsageFormat::Json => format,
             // One object, without a list around it.
-            _ if self.tenant.is_some() && self.at_least.is_none() => UsageFormat::Ndjson,
+            _ if !self.lists_tenants() && self.at_least.is_none() => UsageFormat::Ndjson,
             _ => UsageFormat::Json,
         }
     }

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use headcount_client::{
-    ClientError, MeterNames, MeterPage, MeterRequest, MeterTenants, PublicClient,
+    ClientError, MeterNames, MeterPage, MeterRequest, MeterTenants, PublicClient, Ranking,
 };
 use headcount_model::{Decimal, Measure};
 use jiff::Timestamp;
@@ -87,6 +87,17 @@ impl Report for MeterReport<'_> {
         cursor: Option<&str>,
         limit: usize,
     ) -> Result<MeterPage, ClientError> {
+        let top = self.args.top.map(usize::from);
+        if self.args.total {
+            let prefix = self.args.list.prefix.as_deref().unwrap_or_default();
+            return Ok(client.meter_total(prefix, &self.request, top).await?.into());
+        }
+        if let Some(mut ranking) = top.map(Ranking::top) {
+            ranking.of.clone_from(&self.args.of);
+            return client
+                .meter_ranking(&self.tenants, &self.request, &ranking)
+                .await;
+        }
         let request = MeterRequest {
             limit: Some(limit),
             ..self.request.clone()

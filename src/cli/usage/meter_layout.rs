@@ -29,7 +29,8 @@ struct Open {
 /// A tenant in JSON, up to its groups.
 #[derive(Serialize)]
 struct Head<'a> {
-    tenant: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tenant: Option<&'a str>,
     meter: &'a str,
     measure: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -59,7 +60,7 @@ impl<'a> MeterLayout<'a> {
     pub(super) fn page(&mut self, page: &MeterPage, output: &mut Output) -> String {
         let mut text = output.head(|output| self.csv_header(output));
         let args = self.args;
-        let is_list = args.tenant.is_none() && args.step.is_none() && args.by.is_empty();
+        let is_list = args.lists_tenants() && args.step.is_none() && args.by.is_empty();
         if output.format == UsageFormat::Table && is_list {
             text += &self.table(page, output).of_totals(output.listed == 0);
             output.listed += page.tenants.len() as u64;
@@ -170,7 +171,7 @@ impl<'a> MeterLayout<'a> {
     /// An object that is not closed yet.
     fn json_head(&self, page: &MeterPage, usage: &MeterUsage, output: &Output) -> String {
         let mut head = output.json(&Head {
-            tenant: &usage.tenant,
+            tenant: (!self.args.total).then_some(usage.tenant.as_str()),
             meter: self.meter,
             measure: &self.args.measure,
             of: self.args.of.as_deref(),
@@ -188,8 +189,14 @@ impl<'a> MeterLayout<'a> {
         }
     }
 
+    /// A total has no column for the tenant.
+    fn first_column(&self) -> usize {
+        usize::from(self.args.total)
+    }
+
     fn csv_header(&self, output: &Output) -> String {
-        let [before, after] = COLUMNS.map(|names| names.join(","));
+        let before = COLUMNS[0][self.first_column()..].join(",");
+        let after = COLUMNS[1].join(",");
         let of = if self.args.of.is_some() { ",of" } else { "" };
         let after = format!("{after},exact{of}");
         // No dimension has a colon in its name, so no two columns have one name.
@@ -221,6 +228,7 @@ impl<'a> MeterLayout<'a> {
             .map(|name| dimension(name).unwrap_or_default());
         let names = [tenant, self.meter, &self.args.measure]
             .into_iter()
+            .skip(self.first_column())
             .chain(dimensions);
         let names = Vec::from_iter(names.map(|name| output.csv_field(name))).join(",");
         let of = self.args.of.as_deref();

@@ -37,7 +37,12 @@ impl MeterTable<'_> {
 
     /// A tenant's buckets, and its total.
     pub(super) fn of_tenant(&self, usage: &MeterUsage) -> String {
-        let heading = self.heading(&format!("{}: {}", usage.tenant, self.period(usage)));
+        let name = match &self.args.list.prefix {
+            _ if !self.args.total => usage.tenant.clone(),
+            Some(prefix) => format!("tenants with the prefix {prefix}"),
+            None => "all tenants".to_owned(),
+        };
+        let heading = self.heading(&format!("{name}: {}", self.period(usage)));
         heading + &self.buckets(&usage.buckets, usage.total.as_deref())
     }
 

@@ -103,7 +103,8 @@ async fn read_shrinking<T>(
             Ok(page) => return Ok(page),
             Err(error) => error,
         };
-        if args.tenant.is_none() && *limit > 1 && smaller_page_may_help(&error) {
+        let has_pages = args.lists_tenants() && args.top.is_none();
+        if has_pages && *limit > 1 && smaller_page_may_help(&error) {
             *limit = limit.div_ceil(PAGE_DIVISOR);
             if !error.is_retryable() {
                 continue;

@@ -3,7 +3,7 @@
 //! Invariant: amounts keep their digits and stay numbers, dimensions stay text, and no total is
 //! printed twice.
 
-use headcount_client::{Client, MeterRequest, PublicClient};
+use headcount_client::{Client, MeterRequest, PublicClient, Ranking, ReadError, Reading};
 use serde_json::{Value, json};
 
 use super::export::{at, failure, output, parsed, problem, scripted};
@@ -266,4 +266,91 @@ async fn distinct_counts_equal_the_batching_clients() {
     let all = run.next_page().await.expect("exact").expect("a page");
     assert_eq!(json!(one.expect("exact").total), printed["total"]);
     assert_eq!(json!([all.len(), all[0].total]), json!([1, "2"]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rankings_and_totals_are_printed_in_each_format() {
+    let node = Node::start(&[]);
+    let readings = [("a", "1", "l"), ("a", "2", "s"), ("b", "6", "s")];
+    fill(&node, readings.map(|row| (row.0, 1, row.1, row.2.into()))).await;
+    let out = |flags: &str| output(node.url(), &format!("usage --meter cost {MAY} {flags}"));
+    let (full, half) = ("█".repeat(40), "█".repeat(20));
+    let tenants = format!("sum of cost {PERIOD}\nb  6  {full}\na  3  {half}\n");
+    assert_eq!(out("--top 2"), tenants);
+    let groups = format!("a: sum of cost {PERIOD}\ntotal  3\nmodel=s  2  {full}\n");
+    assert_eq!(out("a --by model --top 1"), groups);
+    assert!(out("--top 1 --measure distinct --of model").ends_with(&format!("\na  2  {full}\n")));
+    let total = format!("all tenants: sum of cost {PERIOD}\ntotal  9\n");
+    assert_eq!(out("--total"), total);
+    let some = format!("tenants with the prefix b: sum of cost {PERIOD}\ntotal  6\n");
+    assert_eq!(out("--total --prefix b"), some);
+    let csv = "meter,measure,model,from,to,value,exact\n\
+               cost,sum,s,2025-05-01T00:00:00Z,2025-05-03T00:00:00Z,8,true\n";
+    assert_eq!(out("--total --by model --top 1 --format csv"), csv);
+    let asked = "/meters/cost/total?from=2025-05-01&to=2025-05-03&step=day&by=model";
+    let api = node.get(asked).await.json;
+    assert_eq!(parsed(&out("--total --step day --by model --json")), api);
+    for (flags, remedy) in [
+        ("--top 1", "--meter"),
+        ("--total", "--meter"),
+        ("--meter cost --total a", "cannot be used with"),
+        ("--meter cost --total --at-least 1", "cannot be used with"),
+        ("--meter cost --total --measure max", "--measure sum"),
+        ("--meter cost --top 1 a", "--by user"),
+        ("--meter cost --top 1 --by model", "add --total"),
+        ("--meter cost --top 1 --measure digest", "cannot be ranked"),
+    ] {
+        let ran = at(node.url(), &format!("usage {flags}"));
+        assert_eq!(ran.status.code(), Some(2), "{flags}");
+        assert!(ran.stderr.contains(remedy), "{}", ran.stderr);
+    }
+}
+
+#[test]
+fn a_refused_ranking_or_total_is_explained_without_a_retry() {
+    let too_large = json!({"type": "urn:headcount:problem:scan-too-large", "detail": "too slow"});
+    let unknown = json!({"detail": "Unknown parameter \"top\"."});
+    for (flags, answer, why) in [
+        ("--top 1", (400, too_large.clone()), "too slow"),
+        ("--total", (400, too_large), "too slow"),
+        ("--top 1", (400, unknown), "no rankings yet"),
+        ("--total", problem(404), "no totals yet"),
+    ] {
+        let (url, targets) = scripted(vec![answer; 2]);
+        let printed = failure(&url, &format!("usage --meter cost {flags}"), why);
+        assert_eq!((printed.as_str(), targets.try_iter().count()), ("", 1));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_client_ranks_and_totals_its_own_writes() {
+    let node = Node::start(&[]);
+    let client = Client::new(node.url()).expect("a URL");
+    for (tenant, user, cost) in [("a/1", "ann", 1), ("a/1", "bob", 2), ("b", "ann", 6)] {
+        let reading = Reading::new(tenant, user).value("cost", cost);
+        let added = client.add_reading(reading.dimension("user", user));
+        added.await.expect("queued");
+    }
+    let mut request = MeterRequest {
+        meter: "cost".into(),
+        ..MeterRequest::default()
+    };
+    request.period.from = "2025-05-01".into();
+    let first = Ranking::top(1);
+    for (ranking, winner) in [(&first, "b"), (&Ranking::top(1).distinct("user"), "a/1")] {
+        let page = client.top_tenants("", None, &request, ranking).await;
+        let rows = page.expect("exact").tenants;
+        assert_eq!((rows.len(), rows[0].tenant.as_str()), (1, winner));
+    }
+    request.by = vec!["user".into()];
+    let usage = client.top_groups("a/1", &request, &first).await;
+    let groups = usage.expect("exact").groups;
+    assert_eq!((groups.len(), groups[0].total.as_deref()), (1, Some("2")));
+    let total = client.meter_total("", &request, Some(1)).await;
+    let groups = total.expect("exact").groups;
+    assert_eq!((groups.len(), groups[0].total.as_deref()), (1, Some("7")));
+    request.period.consistency = Some("eventual".into());
+    let reader = Client::new(node.url()).expect("a URL");
+    let total = reader.meter_total("a", &request, None).await;
+    assert!(matches!(total, Err(ReadError::Inexact(total)) if total.total == "3"));
 }
