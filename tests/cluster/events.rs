@@ -60,6 +60,12 @@ async fn events_and_readings_survive_a_kill_and_a_lost_disk_in_partitions() {
     let billed = first + close(&mut cluster, books.path(), &format!("--to {to}"));
     let sum = format!("/items/{METERED}/meters/a?from={ORIGIN_S}&to={to}&consistency=strong");
     assert_eq!(cluster.get(0, &sum).await.json["total"], billed.to_string());
+    let period = format!("from={ORIGIN_S}&to={to}&consistency=strong");
+    let total = format!("/meters/a/total?{period}&prefix={METERED}&by=model&top=1");
+    let total = cluster.get(0, &total).await.json;
+    let ranked = cluster.get(0, &format!("{sum}&by=model&top=1")).await.json;
+    assert_eq!(total["total"], billed.to_string());
+    assert_eq!(total["groups"], ranked["groups"]);
     assert_eq!(ending::differences(&mut cluster, &ledger).await, []);
     let attempted = || ledger.tenants().map(|(_, attempted)| attempted);
     a_load_compares_a_sample(&mut cluster);

@@ -214,3 +214,111 @@ impl Fold for Total {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::btree_map;
+    use proptest::prelude::*;
+
+    use super::*;
+    use headcount_model::{Period, Quarter};
+
+    fn query(aggregate: Aggregate, by: &[&str]) -> PageOf {
+        PageOf {
+            tenants: Vec::new(),
+            meter: "m".to_owned(),
+            aggregate,
+            distinct: None,
+            period: Period::new(vec![Quarter::FIRST, Quarter::LAST]).expect("valid"),
+            instants_ms: Vec::new(),
+            by: by.iter().map(|name| (*name).to_owned()).collect(),
+            filter: BTreeMap::new(),
+            after: None,
+            limits: (1, 1),
+        }
+    }
+
+    fn cells(amount: Option<i64>) -> Vec<Cell> {
+        vec![amount.map(|amount| (0, amount.into()))]
+    }
+
+    /// The page's entry for a tenant, which is added with `total` if it is missing.
+    fn entry<'p>(page: &'p mut MeterPage, tenant: &str, total: Option<i64>) -> &'p mut TenantCells {
+        let name = TenantName::new(tenant).expect("valid");
+        page.tenants.entry(name).or_insert_with(|| TenantCells {
+            buckets: cells(total),
+            groups: Vec::new(),
+            values: ValueSet::default(),
+        })
+    }
+
+    /// Folds `rows` in pages of `size`. `put` writes a row into a page.
+    fn fold_rows<F: Fold, R>(
+        mut fold: F,
+        rows: &[R],
+        size: usize,
+        put: impl Fn(&mut MeterPage, &R),
+    ) -> F::Output {
+        for chunk in rows.chunks(size) {
+            let mut page = MeterPage::default();
+            chunk.iter().for_each(|row| put(&mut page, row));
+            assert!(fold.add(page).is_ok());
+        }
+        fold.finish()
+    }
+
+    proptest! {
+        #[test]
+        fn top_tenants_are_the_start_of_the_sorted_list(
+            peaks in btree_map("[a-z]", proptest::option::of(-3..3_i64), 0..20),
+            least in proptest::option::of(-3..3_i64),
+            (top, size) in (1..25_usize, 1..8_usize),
+        ) {
+            let mut rows: Vec<_> = peaks.into_iter().collect();
+            let fold = TopTenants::new(&query(Aggregate::Max, &[]), top, least.map(Decimal::from));
+            let ranked = fold_rows(fold, &rows, size, |page, row| _ = entry(page, &row.0, row.1));
+            rows.retain(|(_, peak)| *peak >= least);
+            rows.sort_by_key(|(_, peak)| peak.map_or(i64::MAX, |peak| -peak));
+            let expected = (rows.iter().take(top))
+                .map(|(name, peak)| (TenantName::new(name).expect("valid"), cells(*peak)));
+            prop_assert_eq!(ranked, expected.collect::<Vec<_>>());
+        }
+
+        #[test]
+        fn totals_count_each_group_once_wherever_pages_end(
+            amounts in btree_map(("[a-d]", "[a-f]?"), -3..3_i64, 1..20),
+            (top, size) in (proptest::option::of(1..9_usize), 1..8_usize),
+        ) {
+            let (mut tenants, mut groups) = (BTreeMap::new(), BTreeMap::new());
+            for ((tenant, group), amount) in amounts.clone() {
+                *tenants.entry(tenant).or_insert(0_i64) += amount;
+                *groups.entry(vec![group]).or_insert(0_i64) += amount;
+            }
+            let rows: Vec<_> = amounts.into_iter().collect();
+            let fold = Total::new(&query(Aggregate::Sum, &["user"]), top);
+            let total = fold_rows(fold, &rows, size, |page, ((tenant, group), amount)| {
+                let row = (vec![group.clone()], cells(Some(*amount)));
+                entry(page, tenant, Some(tenants[tenant])).groups.push(row);
+            });
+            let mut groups: Vec<_> = groups.into_iter().collect();
+            if let Some(top) = top {
+                groups.sort_by_key(|(_, sum)| -sum);
+                groups.truncate(top);
+            }
+            let expected = groups.into_iter().map(|(key, sum)| (key, cells(Some(sum))));
+            prop_assert_eq!(total.groups, expected.collect::<Vec<_>>());
+            prop_assert_eq!(total.buckets, cells(Some(tenants.values().sum())));
+        }
+    }
+
+    #[test]
+    fn an_erasure_between_pages_leaves_no_partial_ranking() {
+        let fold = TopGroups::new(&query(Aggregate::Sum, &["user"]), 1);
+        let ranked = fold_rows(fold, &[false, true], 1, |page, is_erased| {
+            if !is_erased {
+                entry(page, "a", Some(9)).groups = vec![(vec!["ann".to_owned()], cells(Some(1)))];
+            }
+        });
+        assert_eq!(ranked, None);
+    }
+}
