@@ -7,6 +7,7 @@ browser.py cluster URL NAME             waits for a line before the counter NAME
 browser.py pictures URL DIR             headcount demo; writes the pictures of the docs
 browser.py all-usage URL                an empty service without keys
 browser.py meters URL                   an empty service without keys
+browser.py rankings URL                 an empty service without keys
 browser.py readings URL                 an empty service without keys
 browser.py sub-paths URL OTHER A B      nginx as in tests/it/dashboard/sub_paths.conf, and two keys
 browser.py sub-path-docs URL            the same nginx
@@ -24,6 +25,7 @@ import urllib.request
 from browser_all_usage import run_all_usage
 from browser_flagged import run_flagged
 from browser_meters import run_meters
+from browser_rankings import run_rankings
 from browser_readings import run_readings
 from browser_sub_paths import run_sub_path_docs, run_sub_paths
 from browser_taking_back import UNFOLD, run_proxied, run_taking_back
@@ -38,6 +40,7 @@ ODD = ["<script>document.title='run'</script>", "a/b?c#d%", "مرحبا", "🦀"
 VIEWS = ["#/", "#/counters", "#/tenants", "#/tenants/asd"]
 PICTURES = [
     ("all-usage", "", "canvas"),
+    ("groups", "#/tenants/demo-chat?meter=input_tokens&by=user", ".groups"),
     ("usage", "#/tenants/demo-shop?range=90d", "canvas"),
     ("cohorts", "#/tenants/demo-shop?range=90d&measure=cohorts", ".heat"),
 ]
@@ -165,7 +168,7 @@ def counts_ids(page, url):
 
 def works_by_keyboard(page, url):
     page.goto(url)
-    expect(page.get_by_text("Live")).to_be_visible()
+    expect(page.get_by_text("Live", exact=True)).to_be_visible()
     page.keyboard.press("Tab")
     expect(page.get_by_role("link", name="Skip to the content")).to_be_focused()
     for _ in range(4):
@@ -178,14 +181,14 @@ def works_by_keyboard(page, url):
 def notices_silence(page, url, process):
     """A service that stands still keeps its connections open. What the user has typed stays."""
     page.goto(f"{url}/#/tenants/asd")
-    expect(page.get_by_text("Live")).to_be_visible()
+    expect(page.get_by_text("Live", exact=True)).to_be_visible()
     page.get_by_label("Count an id").fill("half of an")
     os.kill(process, signal.SIGSTOP)
     try:
         expect(page.get_by_text("No connection. Values are old.")).to_be_visible()
     finally:
         os.kill(process, signal.SIGCONT)
-    expect(page.get_by_text("Live")).to_be_visible()
+    expect(page.get_by_text("Live", exact=True)).to_be_visible()
     expect(page.get_by_label("Count an id")).to_have_value("half of an")
 
 
@@ -237,7 +240,7 @@ def run_keys(browser, url, write, read, admin):
     page.get_by_role("button", name="Sign out").click()
     page.goto(f"{url}/#/")
     sign_in(page, admin)
-    expect(page.get_by_text("Live")).to_be_visible()
+    expect(page.get_by_text("Live", exact=True)).to_be_visible()
     assert "headcount-key" not in page.evaluate("document.cookie")
     print("revoke", flush=True)
     expect(page.get_by_role("heading", name="Sign in")).to_be_visible()
@@ -315,11 +318,11 @@ def run_pictures(browser, url, directory):
         for scheme in ["light", "dark"]:
             page = new_page(browser, [], color_scheme=scheme, viewport={"width": 1200, "height": 900})
             page.goto(f"{url}/{view}")
-            expect(page.get_by_text("Live")).to_be_visible()
+            expect(page.get_by_text("Live", exact=True)).to_be_visible()
             expect(page.locator(shown)).to_be_visible()
             # The meters are offered a moment later.
             page.wait_for_timeout(1_000)
-            box = page.locator(".usage").bounding_box()
+            box = page.locator(".usage" if name != "groups" else shown).bounding_box()
             clip = {"x": 0, "y": 0, "width": 1200, "height": box["y"] + box["height"] + 12}
             page.screenshot(path=f"{directory}/{name}-{scheme}.png", full_page=True, clip=clip)
 
@@ -331,7 +334,7 @@ with sync_playwright() as playwright:
     scenarios = {"open": run_open, "keys": run_keys, "cluster": run_cluster, "move": run_move,
                  "download": run_download, "pictures": run_pictures, "usage": run_usage,
                  "usage-keys": run_usage_keys, "all-usage": run_all_usage, "taking-back": run_taking_back,
-                 "proxied": run_proxied, "flagged": run_flagged, "meters": run_meters,
+                 "proxied": run_proxied, "flagged": run_flagged, "meters": run_meters, "rankings": run_rankings,
                  "readings": run_readings, "sub-paths": run_sub_paths, "sub-path-docs": run_sub_path_docs}
     scenarios[what](browser, *arguments)
     browser.close()

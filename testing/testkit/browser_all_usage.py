@@ -66,7 +66,7 @@ def compares_like_with_like(page: Page, url: str) -> None:
     expect_row(page, "shop", ["3", "2", "↑ +50.0%"])
     expect(page.get_by_text("Still running. Compared with 1 Feb 2025, 00:00 – 10 Feb 2025, 12:00 UTC.")).to_be_visible()
     expect(total(page)).to_have_text("4 distinct ids · ↑ +100.0% · 2 tenants · 1 Mar – 10 Mar 2025 · UTC")
-    name, rows = saved(page, "Download invoice run")
+    name, rows = saved(page, "Download live totals")
     assert (name, [row[4] for row in rows]) == ("usage-2025-03-01-so-far.csv", ["count", "1", "3"]), (name, rows)
     for query, before in [
         ("range=last-month", "1 Jan – 31 Jan 2025"),
@@ -91,7 +91,7 @@ def compares_exact_amounts(page: Page, url: str) -> None:
     expect_row(page, ODD, ["-7.75", "-2.5", "↓ -5.25"])
     expect_row(page, "trial", ["0.1", "0", "↑ +0.1"])
     check_narrow_and_dark(page, "a meter of all tenants")
-    name, (head, *rows) = saved(page, "Download invoice run")
+    name, (head, *rows) = saved(page, "Download live totals")
     assert (name, head) == ("cost-2025-02-01.csv", "tenant meter measure from to value exact".split())
     assert [(row[0], row[5]) for row in rows] == [(f"'{ODD}", "-7.75"), ("shop", COSTS[0][2]), ("trial", "0.1")], rows
     page.get_by_label("Meter").select_option(label="Another…")
@@ -115,9 +115,9 @@ def reads_a_page_and_saves_all(page: Page, url: str) -> None:
         route.fulfill(json={**route.fetch().json(), "exact": False})
 
     page.route(lambda address: "cursor=t-0999" in address, inexact, times=1)
-    page.get_by_role("button", name="Download invoice run").click()
+    page.get_by_role("button", name="Download live totals").click()
     expect(page.get_by_text("Nothing was downloaded")).to_be_visible()
-    _, (_, *rows) = saved(page, "Download invoice run")
+    _, (_, *rows) = saved(page, "Download live totals")
     assert [row[0] for row in rows] == [event["tenant"] for event in events], rows
     page.route(lambda address: "from=2025-01-01" in address, inexact, times=1)
     page.get_by_role("button", name="Show").click()

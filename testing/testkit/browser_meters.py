@@ -2,6 +2,7 @@
 
 import csv
 import io
+import re
 from typing import Any
 
 from browser_usage import total, visit
@@ -67,7 +68,9 @@ def stacks_only_what_adds_up(page: Page) -> None:
     page.get_by_label("Measure").select_option("max")
     expect(page.locator(".bars tbody tr").last.locator(".number")).to_have_text("3 – – – -40 3 2 0.2".split())
     page.get_by_label("Measure").select_option("latest")
-    expect(page.get_by_text("each is a line. Groups that are only in the download: 2.")).to_be_visible()
+    expect(page.locator(".legend li")).to_have_count(6)
+    expect(page.locator(".groups tbody th")).to_have_text(["a", "(none)", "c", "d e", "g", "f", ODD, "b"])
+    expect(page.locator(".share")).to_have_count(0)
     expect(page.locator(".total")).to_have_text("0.2")
     page.get_by_label("Meter").select_option("")
     expect(total(page)).to_contain_text("0 distinct ids")
@@ -75,19 +78,17 @@ def stacks_only_what_adds_up(page: Page) -> None:
     expect(total(page)).to_contain_text("0 distinct ids")
 
 
-def reads_pages_of_groups(page: Page, url: str) -> None:
-    limit = 3
-
+def saves_all_pages_of_groups(page: Page, url: str) -> None:
     def small_page(route: Route) -> None:
-        route.continue_(url=route.request.url.replace("limit=10000", f"limit={limit}"))
+        route.continue_(url=re.sub(r"limit=\d+", "limit=3", route.request.url))
 
-    page.route(lambda address: "by=model" in address, small_page)
     visit(page, url, f"{DAYS}&meter=tokens&by=model")
     expect(page.locator(".legend li").last).to_have_text("other (2) 2")
-    limit = 1
+    whole = saved(page)
+    page.route(lambda address: "by=model" in address, small_page)
     page.get_by_role("button", name="Show").click()
-    expect(page.get_by_role("alert")).to_contain_text("There are more than 5 groups")
-    assert [row[5] for row in saved(page)] == ["value", "4", "5"]
+    expect(page.locator(".legend li").last).to_have_text("other 2")
+    assert saved(page) == whole
 
 
 def post_users(page: Page, url: str) -> None:
@@ -111,7 +112,8 @@ def leads_to_the_counted_users(page: Page, url: str) -> None:
     expect(total(page)).to_contain_text("3 distinct values of user in cost")
     assert page.url.endswith("&measure=distinct&of=user&by=model"), page.url
     expect(page.locator(".legend li")).to_have_text(["a 2", "b 2", "c 1", "d 1", "e 1", "f 1"])
-    expect(page.get_by_text("each is a line. Groups that are only in the download: 1.")).to_be_visible()
+    expect(page.get_by_text("so the largest are lines.")).to_be_visible()
+    expect(page.locator(".groups td.amount")).to_have_text(list("2211111"))
     assert [row[-3:] for row in saved(page)[:2]] == [["value", "exact", "of"], ["2", "true", "user"]]
     page.get_by_role("button", name="a 2").click()
     expect(users).to_have_text(["ann", "cy"])
@@ -137,7 +139,7 @@ def counts_the_users_of_all_tenants(page: Page, url: str) -> None:
     expect(totals).to_have_text(["102", "3"])
     expect(page.get_by_text("Each tenant's distinct values of user in cost")).to_be_visible()
     expect(page.locator(".bars")).to_be_hidden()
-    assert saved(page, "Download invoice run")[1][-3:] == ["3", "true", "user"]
+    assert saved(page, "Download live totals")[1][-3:] == ["3", "true", "user"]
     totals.first.click()
     page.get_by_role("button", name="Next").click()
     expect(page.locator(".counted li")).to_have_text(["u100 1 reading", "u101 1 reading"])
@@ -152,7 +154,7 @@ def run_meters(browser: Browser, url: str) -> None:
     post(page, url, [reading(number, *cost) for number, cost in enumerate(COSTS)])
     stacks_exact_amounts(page, url)
     stacks_only_what_adds_up(page)
-    reads_pages_of_groups(page, url)
+    saves_all_pages_of_groups(page, url)
     post(page, url, [reading(2, 1, None, "6")])
     page.goto(url)
     expect(page.get_by_label("Meter")).to_have_value("cost")

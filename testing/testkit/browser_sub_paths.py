@@ -20,7 +20,7 @@ def expect_user(page: Page, name: str | None) -> None:
 def enter(page: Page, url: str, key: str) -> None:
     page.goto(url)
     sign_in(page, key)
-    expect(page.get_by_text("Live")).to_be_visible()
+    expect(page.get_by_text("Live", exact=True)).to_be_visible()
 
 
 def leave(page: Page) -> None:
@@ -65,13 +65,13 @@ def keeps_sessions_apart(first: Page, url: str, other: str, key_a: str, key_b: s
 def works_behind_a_password(page: Page, url: str, key: str) -> None:
     # The password is given once, as by a person. Playwright's http_credentials would repeat it.
     page.goto(f"{url.replace('://', LOGIN)}/open/")
-    expect(page.get_by_text("Live")).to_be_visible()
+    expect(page.get_by_text("Live", exact=True)).to_be_visible()
     expect(page.get_by_text(f"curl '{url}/open/events'")).to_be_visible()
     page.goto(f"{url}/locked/")
     sign_in(page, "hck_wrong")
     expect(page.get_by_text(WRONG)).to_be_visible()
     sign_in(page, key)
-    expect(page.get_by_text("Live")).to_be_visible()
+    expect(page.get_by_text("Live", exact=True)).to_be_visible()
     leave(page)
     page.route("**/dashboard/session", lambda route: route.fulfill(status=401, body="<html>"), times=1)
     sign_in(page, key)

@@ -266,8 +266,12 @@ def run_usage_keys(browser: Browser, url: str, write: str, read: str) -> None:
     page.get_by_role("link", name="Usage").click()
     expect(page.locator(".totals tbody th")).to_have_text(["acme"])
     with page.expect_download() as started:
-        page.get_by_role("button", name="Download invoice run").click()
+        page.get_by_role("button", name="Download live totals").click()
     assert [row.split(",")[0] for row in started.value.path().read_text("utf-8").splitlines()[1:]] == ["acme"]
+    readings = [{"id": "1", "tenant": tenant, "values": {"tokens": 5}} for tenant in ("acme", "other")]
+    assert page.request.post(f"{url}/readings", data=readings, headers={"Authorization": f"Bearer {write}"}).ok
+    page.reload()
+    expect(total(page)).to_contain_text("5 sum of tokens · ↑ +5 · 1 tenant")
     visit(page, url, "", "other")
     expect(page.get_by_role("alert")).to_contain_text("The API key does not allow this")
     expect(total(page)).to_be_hidden()

@@ -46,6 +46,12 @@ fn people_compare_and_invoice_all_tenants_and_see_windows_and_cohorts() {
 }
 
 #[test]
+fn people_find_the_top_tenants_and_users() {
+    let node = Node::start(&[]);
+    Browser::start("rankings", &[node.url()]).expect("ok");
+}
+
+#[test]
 fn people_stack_and_download_the_exact_amounts_of_a_meter() {
     let node = Node::start(&[]);
     Browser::start("meters", &[node.url()]).expect("ok");

@@ -1,12 +1,15 @@
-// The usage of all tenants, a page at a time. The address has the choice, and only the latest answer is shown.
+// The usage of all tenants, ranked or by name. The address has the choice, and only the latest answer is shown.
 
 import { bars } from "./bars.js";
+import { allTime, busiestMeter } from "./busiest.js";
 import { Failure, h, mayPass, refill, refreshing, setText, trouble } from "./dom.js";
 import { download } from "./download.js";
 import { howToSend, warning } from "./notices.js";
 import { addressOf, choiceOf, spanLabel, spanOf } from "./period.js";
+import { groupRanking } from "./ranking.js";
+import { UNSTACKED, legendOf } from "./stacks.js";
 import { headlineOf, viewOf } from "./totals-view.js";
-import { findMeters, invoiceRun, readTotals } from "./totals.js";
+import { findMeters, liveTotals, ranks, readTotals, routeOf } from "./totals.js";
 import { allUsageForm } from "./usage-form.js";
 
 /** @typedef {import("./totals.js").Selection} Selection */
@@ -20,8 +23,13 @@ const WAITING_MS = 2000;
 const PAUSE_FACTOR = 20;
 
 /** @type {(address: URLSearchParams) => Selection} */
-const selectionOf = (address) =>
-  ({ ...choiceOf(address), step: "", window: "", by: "", prefix: address.get("prefix") ?? "", cursor: address.get("cursor") ?? "" });
+function selectionOf(address) {
+  const [prefix, cursor, top] = ["prefix", "cursor", "top"].map((name) => address.get(name) ?? "");
+  const choice = choiceOf(address);
+  // Only the list by name has cursors.
+  const order = choice.meter && (cursor || address.get("order") === "name") ? "name" : "";
+  return { ...choice, step: "", window: "", prefix, order, top, cursor };
+}
 
 /** @type {(selection: Selection) => string} */
 const hrefOf = (selection) => `#/usage?${addressOf(selection)}`;
@@ -53,38 +61,66 @@ function comparison({ before, buckets, uncompared }) {
   return `${isRunning ? "Still running. " : ""}Compared with ${spanLabel(before)}.`;
 }
 
-/** @param {Session} session */
-function results(session) {
+/** @type {(selection: Selection) => HTMLElement} Switches between the ranking and the list by name. */
+const orderLink = (selection) => h("a", { href: hrefOf({ ...selection, order: selection.order ? "" : "name", top: "", cursor: "" }) },
+  selection.order ? "Rank by total" : "All tenants by name");
+
+/** @param {(selection: Selection) => void} apply */
+function tenantList(apply) {
+  const [title, order, table] = [h("h2"), h("span"), h("div")];
+  const more = h("button", { class: "plain" }, "More tenants");
+  const pages = h("nav", { class: "pages", "aria-label": "Pages of the list" });
+  const list = h("div", { class: "ranking leaders" }, h("div", { class: "row" }, title, order), table, more);
+  /** @type {(view: ReturnType<typeof viewOf>, totals: Totals, selection: Selection) => void} */
+  const show = (view, { rows, isWhole, next, nextTop }, selection) => {
+    const [listed, wasExtended] = [table.querySelectorAll("tbody tr").length, document.activeElement === more];
+    [list.hidden, more.hidden] = [rows.length === 0, !nextTop];
+    more.onclick = () => apply({ ...selection, top: String(nextTop) });
+    setText(title, view.title);
+    refill(order, selection.order || (selection.meter && !isWhole) ? orderLink(selection) : null);
+    refill(table, view.table);
+    if (wasExtended) table.querySelectorAll("tbody tr")[listed]?.querySelector("a")?.focus();
+    refill(pages,
+      selection.cursor ? h("a", { href: hrefOf({ ...selection, cursor: "" }) }, "First page") : null,
+      next ? h("a", { href: hrefOf({ ...selection, cursor: next }) }, "Next page") : null);
+  };
+  return { elements: [list, pages], show };
+}
+
+/**
+ * @param {Session} session
+ * @param {(selection: Selection) => void} apply
+ */
+function results(session, apply) {
   /** @type {{totals: Totals, selection: Selection} | undefined} */
   let shown;
-  const saving = download("Download invoice run", () => {
+  const saving = download("Download live totals", () => {
     if (!shown) throw new Failure(null, "The period is not known yet");
-    return invoiceRun(shown.selection, spanOf(shown.totals.buckets));
+    return liveTotals(shown.selection, spanOf(shown.totals.buckets));
   });
-  const chart = bars();
+  const [chart, legend, groups, tenants] = [bars(), h("div"), groupRanking("h2"), tenantList(apply)];
   const [headline, compared] = [h("p", { role: "status" }), h("p", { class: "quiet" })];
-  const summary = h("div", { class: "box summary" }, h("div", { class: "row" }, headline, saving.button), compared, saving.status, chart.element);
-  const [empty, table] = [h("div", { class: "box", role: "status" }), h("div")];
-  const pages = h("nav", { class: "pages", "aria-label": "Pages of the list" });
-  const element = h("div", { class: "results", hidden: true }, summary, empty, table, pages);
+  const summary = h("div", { class: "box summary" }, h("div", { class: "row" }, headline, saving.button), compared, saving.status, legend, chart.element);
+  const empty = h("div", { class: "box", role: "status" });
+  const element = h("div", { class: "results", hidden: true }, summary, empty, groups.element, tenants.elements);
   /** @type {(totals: Totals, selection: Selection) => void} */
   const show = (totals, selection) => {
     shown = { totals, selection };
-    const { prefix, cursor, ...choice } = selection;
+    const choice = { ...selection, prefix: "", order: "", top: "", cursor: "" };
     const view = viewOf(totals, choice);
     element.hidden = saving.button.disabled = false;
-    summary.hidden = table.hidden = totals.rows.length === 0;
+    summary.hidden = totals.rows.length === 0;
     if (!summary.hidden) refill(headline, headlineOf(totals, choice));
     const remark = choice.measure === "distinct" ? ` A total counts ${choice.of ? "a value" : "an id"} once, so it is not the sum of the bars.` : "";
-    setText(compared, comparison(totals) + remark);
+    const { groups: listed, series } = view.grouping;
+    setText(compared, comparison(totals) + remark + (view.content && listed.length && !series.length ? ` ${UNSTACKED}` : ""));
+    refill(legend, legendOf(series, () => null));
     chart.element.hidden = !view.content;
     if (view.content) chart.set(totals.buckets, totals.step, view.content);
-    refill(table, view.table);
+    groups.show(view.grouping);
+    tenants.show(view, totals, selection);
     refill(empty, whyEmpty(totals, selection, session));
     empty.hidden = !empty.firstChild;
-    refill(pages,
-      cursor ? h("a", { href: hrefOf({ ...choice, prefix, cursor: "" }) }, "First page") : null,
-      totals.next ? h("a", { href: hrefOf({ ...choice, prefix, cursor: totals.next }) }, "Next page") : null);
   };
   /** The last answer stays in view, so that the page does not jump, but is no longer offered for download. */
   const expire = () => {
@@ -102,36 +138,58 @@ function results(session) {
 }
 
 /**
+ * Reads what an address selects. If the address leaves the meter open, the meter with the most readings in the period is
+ * written into it. A period without readings shows its ids, and without those, the busiest meter of all time.
+ * @param {URLSearchParams} address
+ * @param {ReturnType<typeof allUsageForm>} form
+ * @param {AbortSignal} signal
+ */
+async function readAddress(address, form, signal) {
+  const selection = selectionOf(address);
+  const meters = await findMeters(selection, signal);
+  form.offer(meters);
+  if (!meters.length || selection.meter || address.get("measure") || selection.cursor) return readTotals(selection, signal);
+  const pathOf = (/** @type {string} */ meter) => `${routeOf(meter)}/total?${new URLSearchParams({ prefix: selection.prefix })}`;
+  let meter = await busiestMeter(meters, pathOf, selection, signal);
+  if (!meter) {
+    const ids = await readTotals(selection, signal);
+    if (!isIdle(ids)) return ids;
+    meter = await busiestMeter(meters, pathOf, allTime(), signal) || meters[0].meter;
+  }
+  signal.throwIfAborted();
+  address.set("meter", meter);
+  form.set(selectionOf(address));
+  return readTotals(selectionOf(address), signal);
+}
+
+/** @type {(failure?: Failure) => HTMLElement | null} */
+const ungrouped = (failure) => (failure ? trouble("The total could not be grouped", failure.status === 400 && /groups/.test(failure.detail ?? "")
+  ? "This dimension has too many values. Choose a shorter range or a tenant prefix, or open a tenant for its ranking."
+  : `${failure.message}. ${failure.detail ?? ""}`) : null);
+
+/**
  * @param {URLSearchParams} address
  * @param {Session} session
  */
 export function allUsage(address, session) {
   let running = new AbortController();
-  const known = { asked: new Set(), meters: new Map() };
-  const view = results(session);
   const [problem, loading] = [h("div", { role: "alert" }), h("span", { class: "quiet", role: "status" })];
   /** @type {(signal: AbortSignal) => Promise<number | null>} */
   const load = async (signal) => {
-    const [selection, began] = [selectionOf(address), performance.now()];
+    const began = performance.now();
     const pause = (/** @type {number} */ least) => Math.max(least, (performance.now() - began) * PAUSE_FACTOR);
     try {
-      const totals = await readTotals(selection, signal);
-      const next = pause(totals.rows.length || selection.meter ? REFRESH_MS : WAITING_MS);
-      view.show(totals, selection);
-      refill(problem, warning(totals));
+      const totals = await readAddress(address, form, signal);
+      view.show(totals, selectionOf(address));
+      refill(problem, warning(totals), ungrouped(totals.grand?.failure));
       setText(loading, "");
-      await findMeters(totals.rows.map((row) => row.tenant), known, signal);
-      const meters = [...known.meters.keys()].sort();
-      form.offer(meters.map((meter) => ({ meter, dimensions: known.meters.get(meter) })));
-      if (!meters.length || !isIdle(totals) || address.get("meter") || address.get("measure") || selection.cursor) return next;
-      // There are readings, and no ids to show.
-      address.set("meter", meters[0]);
-      begin();
-      return null;
+      return pause(totals.rows.length || address.get("meter") ? REFRESH_MS : WAITING_MS);
     } catch (error) {
       if (signal.aborted) return null;
       if (!(error instanceof Failure)) throw error;
-      refill(problem, view.fail(error));
+      const selection = selectionOf(address);
+      // A page by name reads few tenants, so it works where a ranking takes too long.
+      refill(problem, view.fail(error), ranks(selection) && mayPass(error) ? h("p", {}, orderLink(selection)) : null);
       setText(loading, "");
       return mayPass(error) ? pause(REFRESH_MS) : null;
     }
@@ -144,12 +202,13 @@ export function allUsage(address, session) {
     setText(loading, "Loading…");
     refreshing(() => load(signal), signal);
   };
-  const form = allUsageForm((selection) => {
+  const apply = (/** @type {Selection} */ selection) => {
     // Unlike a new hash, this keeps the page and the focus.
     if (location.hash !== hrefOf(selection)) history.pushState(null, "", hrefOf(selection));
     address = new URLSearchParams(addressOf(selection));
     begin();
-  });
+  };
+  const [form, view] = [allUsageForm(apply), results(session, apply)];
   begin();
   const title = h("div", { class: "row" }, h("h1", {}, "Usage"), loading);
   return { element: h("div", { class: "usage all" }, title, form.element, problem, view.element), close: () => [running.abort(), view.close()] };

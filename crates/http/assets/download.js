@@ -9,7 +9,7 @@ import { Failure, count, h, mayPass, read, refill, setText, trouble } from "./do
  * @typedef {object} Listing
  * @property {string} route
  * @property {URLSearchParams} query Without `limit` and `cursor`.
- * @property {"tenant" | "reading" | "value"} [unit] What is listed, by default tenants.
+ * @property {"tenant" | "reading" | "value" | "group"} [unit] What is listed, by default tenants.
  * @property {(page: never) => unknown[]} [entriesOf]
  * @property {(json: string) => unknown} [parse]
  * @property {number[]} limits The entries of a request, the most first. After a failure, the next is tried.

@@ -1,25 +1,26 @@
-// A tenant's meter by period: reads it with all its groups, and says what the page shows and saves of it.
-// Invariant: names and dimensions stay text, amounts keep every digit, and a file has either all groups or none.
+// A tenant's meter by period: reads it with its greatest groups, and says what the page shows and saves of it.
+// Invariant: names and dimensions stay text, amounts keep every digit, and a file has all groups.
 
 import { csvField, filePart, saveCsv } from "./csv.js";
 import { amount } from "./decimal.js";
-import { count, h, name, trouble } from "./dom.js";
-import { addDays, addressOf, periodLabel, todayIn } from "./period.js";
-import { addsUp, contentOf, legendOf, seriesOf } from "./stacks.js";
+import { h, name } from "./dom.js";
+import { addDays, addressOf, periodLabel, spanOf, todayIn } from "./period.js";
+import { GROUPS_MAX } from "./ranking.js";
+import { UNSTACKED, addsUp, amountsOf, contentOf, groupsOf, legendOf, seriesOf } from "./stacks.js";
 
 export { readings } from "./readings.js";
 
 /** @typedef {import("./stacks.js").Group} Group */
-/** @typedef {{total: string | null, buckets: (import("./period.js").Span & {value: string | null})[]}} Totals */
 /**
- * @typedef {Totals & {tenant: string, meter: string, measure: string, of?: string, tz: string, exact: boolean, next_cursor?: string,
- *   groups?: (Totals & {dimensions: Record<string, string | null>})[], missing_partitions?: number[]}} Answer
+ * @typedef {import("./stacks.js").Grouped & import("./notices.js").Exactness
+ *   & {tenant: string, meter: string, measure: string, of?: string, tz: string, next_cursor?: string}} Answer
  */
 /** @typedef {(query: URLSearchParams) => Promise<Answer>} Ask */
 
-/** The groups that a request asks for, and the requests of one read. A page has at most 100,000 buckets. */
-const PAGE_GROUPS = 10_000;
-const PAGES_MAX = 5;
+/** The most buckets of groups that the service ranks. */
+const BUCKETS_MAX = 100_000;
+/** The groups of a request of a download: the most that the service gives, then fewer. */
+const DOWNLOAD_LIMITS = [10_000, 1000];
 /** The parameters `where` that the service takes, and their bytes in a URL: a proxy may refuse one of 8 KiB. */
 const WHERE_MAX = 256;
 const WHERE_BYTES_MAX = 4096;
@@ -33,53 +34,58 @@ const MEANINGS = {
   distinct: "A value counts once in each period and once in the total, so the total is not their sum.",
 };
 
-/** @type {(totals: Totals) => import("./stacks.js").Amounts} */
-const amountsOf = ({ total, buckets }) => ({ total, values: buckets.map((bucket) => bucket.value) });
-
 /**
- * Groups come by name, so the largest may be on any page.
+ * Reads all groups if they fit on a page, and otherwise the greatest. The page also tells the number of buckets, which
+ * limits a ranking.
  * @param {Ask} ask
- * @param {URLSearchParams} first
- * @param {string[]} by
+ * @param {URLSearchParams} query
  */
-async function readPages(ask, first, by) {
-  const query = new URLSearchParams(first);
-  if (by.length) query.set("limit", String(PAGE_GROUPS));
-  /** @type {Group[]} */
-  const groups = [];
-  let page = await ask(query);
-  const answer = { ...page, groups: undefined };
-  for (let pages = 1; ; pages++) {
-    for (const group of page.groups ?? []) groups.push({ names: by.map((name) => group.dimensions[name]), ...amountsOf(group) });
-    answer.exact &&= page.exact;
-    answer.missing_partitions ??= page.missing_partitions;
-    if (!page.next_cursor || pages === PAGES_MAX) return { answer, groups, isCut: Boolean(page.next_cursor) };
-    query.set("cursor", page.next_cursor);
-    page = await ask(query);
-  }
+async function readGroups(ask, query) {
+  const page = await ask(query.has("by") ? new URLSearchParams(`${query}&limit=${GROUPS_MAX}`) : query);
+  if (!page.next_cursor) return { answer: page, hasAll: true };
+  const top = Math.min(GROUPS_MAX, Math.floor(BUCKETS_MAX / page.buckets.length));
+  return { answer: await ask(new URLSearchParams(`${query}&top=${top}`)), hasAll: false };
 }
 
-/** @type {(answer: Answer, by: string[], groups: Group[]) => void} */
-function download(answer, by, groups) {
+/** @type {(answer: Answer, by: string[]) => {head: string, row: (group: Group) => string, name: string}} */
+function fileOf(answer, by) {
   const { tenant, meter, measure, of, buckets, exact } = answer;
   const last = of ? `,${csvField(of)}` : "";
   const [before, after] = [["tenant", "meter", "measure"], ["from", "to", "value", "exact", ...(of ? ["of"] : [])]];
   // As in `headcount usage`. No dimension has a colon in its name, so no two columns have one name.
   const columns = by.map((name) => ([...before, ...after].includes(name) ? `dimension:${name}` : name));
   const head = [...before, ...columns, ...after].map(csvField);
-  const rows = (by.length ? groups : [{ names: [], ...amountsOf(answer) }]).map(({ names, values }) => {
+  const row = (/** @type {Group} */ { names, values }) => {
     const labels = [tenant, meter, measure, ...names].map((name) => csvField(name ?? "")).join();
     // An amount is a number even with its minus, so it gets no mark.
-    return buckets.map(({ from, to }, at) => `${labels},${from},${to},${values[at] ?? ""},${exact}${last}\n`).join("");
-  });
-  const name = [meter, tenant].map(filePart).join("-");
-  saveCsv([`${head.join()}\n`, ...rows], `${name}-${buckets[0].from.slice(0, 10)}.csv`);
+    return buckets.map(({ from, to }, at) => `${labels},${from},${to},${values[at] ?? ""},${exact}${last}`).join("\n");
+  };
+  return { head: head.join(), row, name: `${[meter, tenant].map(filePart).join("-")}-${buckets[0].from.slice(0, 10)}.csv` };
 }
+
+/** @type {(answer: Answer, by: string[]) => void} Saves an answer that has all groups. */
+function save(answer, by) {
+  const { head, row, name } = fileOf(answer, by);
+  const groups = by.length ? groupsOf(answer, by) : [{ names: [], ...amountsOf(answer) }];
+  saveCsv([head, ...groups.map(row)].map((line) => `${line}\n`), name);
+}
+
+/** @type {(answer: Answer, by: string[], query: URLSearchParams) => import("./download.js").Listing} All groups of a ranked answer. */
+const listingOf = (answer, by, query) => ({
+  // Only exact pages are saved.
+  ...fileOf({ ...answer, exact: true }, by),
+  route: "tenant/meter",
+  query: new URLSearchParams({ ...Object.fromEntries(query), tenant: answer.tenant, to: spanOf(answer.buckets).to }),
+  unit: "group",
+  entriesOf: (/** @type {Answer} */ page) => groupsOf(page, by),
+  limits: DOWNLOAD_LIMITS,
+  command: "headcount usage --meter --by",
+});
 
 /** @type {(groups: Group[], by: string[]) => string[] | null} What selects exactly these groups, if a request can. */
 function whereOf(groups, by) {
   // With several dimensions, it would also select the other combinations of their values.
-  if (groups.length > (by.length === 1 ? WHERE_MAX : 1)) return null;
+  if (groups.length === 0 || groups.length > (by.length === 1 ? WHERE_MAX : 1)) return null;
   const where = groups.flatMap(({ names }) => names.map((name, at) => `${by[at]}:${name ?? ""}`));
   const bytes = String(new URLSearchParams(where.map((it) => ["where", it]))).length;
   return groups.length === 1 || bytes <= WHERE_BYTES_MAX ? where : null;
@@ -103,28 +109,29 @@ const headlineOf = ({ total, meter, measure, of, exact, buckets, tz }) => [
  */
 export async function readMeter(ask, query) {
   const asked = query.get("by")?.split(",") ?? [];
-  const { answer, groups, isCut } = await readPages(ask, query, asked);
+  const { answer, hasAll } = await readGroups(ask, query);
   const { measure, of = "", buckets, exact, missing_partitions } = answer;
-  const series = seriesOf(isCut ? [] : groups, measure);
-  const unseen = (measure === "latest" || of) && !isCut ? groups.length - series.length : 0;
+  const groups = groupsOf(answer, asked);
+  const series = seriesOf(groups, measure, hasAll ? null : amountsOf(answer));
+  const filtersOf = (/** @type {Group[]} */ some) => whereOf(some, asked);
   const meaning = [
     MEANINGS[measure],
-    series.length && !addsUp(measure) ? "Groups do not add up, so each is a line." : "",
-    unseen ? `Groups that are only in the download: ${count(unseen)}.` : "",
+    series.length && !addsUp(measure) ? "Groups do not add up, so the largest are lines." : "",
+    groups.length && !series.length ? UNSTACKED : "",
   ];
-  const remedy = "The chart and the download have none. Choose a longer step, or use headcount usage --meter --by.";
   return {
     exact,
     missing_partitions,
     buckets,
-    notice: isCut ? trouble(`There are more than ${count(groups.length)} groups`, remedy) : null,
     headline: headlineOf(answer),
     meaning: meaning.filter(Boolean).join(" "),
-    legend: legendOf(series, (some) => whereOf(some, asked)),
+    legend: legendOf(series, filtersOf),
+    grouping: { by: asked, groups, hasAll, total: answer.total, measure, series, whereOf: filtersOf },
     source: { tenant: answer.tenant, meter: answer.meter, of, tz: answer.tz, buckets },
     content: contentOf(amountsOf(answer), series, measure),
     isEmpty: of ? answer.total === "0" : groups.length === 0 && buckets.every(({ value }) => value === (addsUp(measure) ? "0" : null)),
-    save: () => download(answer, isCut ? [] : asked, groups),
+    save: () => save(answer, asked),
+    listing: hasAll ? undefined : listingOf(answer, asked, query),
   };
 }
 

@@ -27,6 +27,7 @@ import { spanLabel, spanOf } from "./period.js";
  * @typedef {object} Host The page around the list.
  * @property {Pick<ReturnType<typeof import("./bars.js").bars>, "offer">} chart
  * @property {HTMLElement} legend Each of its buttons has a group's `where` in `data-where`, as JSON.
+ * @property {HTMLElement} ranking Has such buttons too, which also move to the list.
  * @property {HTMLElement} total A button in it leads to the whole list.
  * @property {() => Narrowing} narrowing
  * @property {(narrowing: Narrowing) => void} narrow Writes it to the address.
@@ -162,12 +163,17 @@ export function readings(host) {
     const group = target instanceof Element ? target.closest("button") : null;
     if (group?.dataset.where) narrow({ where: group.ariaPressed === "true" ? [] : JSON.parse(group.dataset.where) });
   });
-  host.total.addEventListener("click", ({ target }) => {
-    if (!(target instanceof HTMLButtonElement)) return;
-    narrow({ bar: "", where: [] });
+  /** @param {string[]} where The list then has all that is behind a number of the whole period. */
+  const goTo = (where) => {
+    narrow({ bar: "", where });
     title.focus();
     title.scrollIntoView();
+  };
+  host.ranking.addEventListener("click", ({ target }) => {
+    const where = target instanceof Element && target.closest("button")?.dataset.where;
+    if (where) goTo(JSON.parse(where));
   });
+  host.total.addEventListener("click", ({ target }) => target instanceof HTMLButtonElement && goTo([]));
   /** @param {Kind} next */
   const switchTo = (next) => {
     if (kind === next) return;

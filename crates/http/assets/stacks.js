@@ -7,9 +7,14 @@ import { count, h } from "./dom.js";
 /** @typedef {{total: string | null, values: (string | null)[]}} Amounts Of the period, and of each bucket. */
 /** @typedef {Amounts & {names: (string | null)[]}} Group `names` has its value of each dimension. */
 /** @typedef {Amounts & {label: string, isOwn: boolean, color: string, groups: Group[]}} Series `isOwn`: the label is the page's. */
+/** @typedef {{total: string | null, buckets: (import("./period.js").Span & {value: string | null})[]}} Totals As the service writes them. */
+/** @typedef {Totals & {groups?: (Totals & {dimensions: Record<string, string | null>})[]}} Grouped */
 
 /** The groups that are told apart; style.css has a colour for each. */
 const COLORS = 6;
+/** If the other groups take more than this many times the room of the coloured ones, stacks would be nearly all grey. */
+const OTHER_RATIO_MAX = 2n;
+export const UNSTACKED = "There are too many groups to stack, so the chart shows their total.";
 
 const short = new Intl.NumberFormat("en-US", { notation: "compact", maximumSignificantDigits: 4 });
 
@@ -22,21 +27,49 @@ function combine(amounts, measure) {
   return all.length ? textOf(all.reduce((a, b) => (addsUp(measure) ? a + b : a > b ? a : b))) : null;
 }
 
+/** @type {(totals: Totals) => Amounts} */
+export const amountsOf = ({ total, buckets }) => ({ total, values: buckets.map((bucket) => bucket.value) });
+
+/** @type {(answer: Grouped, by: string[]) => Group[]} */
+export const groupsOf = ({ groups = [] }, by) =>
+  groups.map((group) => ({ names: by.map((name) => group.dimensions[name]), ...amountsOf(group) }));
+
+/** @type {(group: Group) => Pick<Series, "label" | "isOwn">} */
+export const labelOf = ({ names }) => ({ label: names.map((name) => name ?? "(none)").join(", "), isOwn: names.every((name) => name == null) });
+
+/** @type {(group: Group, series: Series[]) => string} */
+export const colorOf = (group, series) =>
+  series.find((it) => it.groups.includes(group))?.color ?? (series.length ? "--chart-other" : "--chart-1");
+
+/** @type {(groups: Amounts[], measure: string) => Amounts} */
+const folded = (groups, measure) => ({
+  total: combine(groups.map((group) => group.total), measure),
+  values: groups[0].values.map((_, at) => combine(groups.map((group) => group.values[at]), measure)),
+});
+
+/** @type {(whole: Amounts, part: Amounts) => Amounts} */
+function remainder(whole, part) {
+  /** @type {(a: string | null, b: string | null) => string} */
+  const minus = (a, b) => textOf(unitsOf(a ?? "0") - unitsOf(b ?? "0"));
+  return { total: minus(whole.total, part.total), values: whole.values.map((value, at) => minus(value, part.values[at])) };
+}
+
 /**
  * The groups that take the most room, in the service's order, so that they keep their colours. Then all others as one.
+ * Empty if the others would dwarf the coloured groups.
  * @param {Group[]} groups
  * @param {string} measure
+ * @param {Amounts | null} [whole] The amounts of all groups, if `groups` has only the greatest.
  * @returns {Series[]}
  */
-export function seriesOf(groups, measure) {
+export function seriesOf(groups, measure, whole) {
   // A charge and its refund take room, although their total is 0.
-  const room = (/** @type {Group} */ { total, values }) =>
+  const room = (/** @type {Amounts} */ { total, values }) =>
     (addsUp(measure) ? values : [total]).reduce((sum, it) => sum + magnitude(unitsOf(it ?? "0")), 0n);
   const ranked = groups.map((group) => ({ group, size: room(group) })).sort((a, b) => Number(b.size - a.size));
   const largest = new Set(ranked.slice(0, COLORS).map(({ group }) => group));
   const series = groups.filter((group) => largest.has(group)).map((group, at) => ({
-    label: group.names.map((name) => name ?? "(none)").join(", "),
-    isOwn: group.names.every((name) => name == null),
+    ...labelOf(group),
     color: `--chart-${at + 1}`,
     total: group.total,
     values: group.values,
@@ -44,10 +77,13 @@ export function seriesOf(groups, measure) {
   }));
   const rest = groups.filter((group) => !largest.has(group));
   // An answer does not say which group's latest value is the latest of all, or which values groups share.
-  if (rest.length === 0 || measure === "latest" || measure === "distinct") return series;
-  const total = combine(rest.map((group) => group.total), measure);
-  const values = rest[0].values.map((_, at) => combine(rest.map((group) => group.values[at]), measure));
-  return [...series, { label: `other (${count(rest.length)})`, isOwn: true, color: "--chart-other", total, values, groups: rest }];
+  const canFold = addsUp(measure) || (measure === "max" && !whole);
+  if (rest.length === 0 || !canFold) return series;
+  const other = whole
+    ? { ...remainder(whole, folded(series, measure)), label: "other", groups: [] }
+    : { ...folded(rest, measure), label: `other (${count(rest.length)})`, groups: rest };
+  if (addsUp(measure) && room(other) > OTHER_RATIO_MAX * series.reduce((sum, it) => sum + room(it), 0n)) return [];
+  return [...series, { ...other, isOwn: true, color: "--chart-other" }];
 }
 
 /** @type {(amounts: Amounts) => (number | null)[]} */
@@ -63,8 +99,8 @@ const stacked = (series) => [Math.max, Math.min].flatMap((part) => {
   return layers.reverse();
 });
 
-/** @type {(series: Series) => HTMLElement} */
-const nameOf = ({ label, isOwn }) => (isOwn ? h("i", {}, label) : h("bdi", { class: "name" }, label));
+/** @type {(series: Pick<Series, "label" | "isOwn">) => HTMLElement} */
+export const nameOf = ({ label, isOwn }) => (isOwn ? h("i", {}, label) : h("bdi", { class: "name" }, label));
 
 /**
  * @param {Series[]} series

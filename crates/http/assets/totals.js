@@ -1,50 +1,107 @@
-// A page of tenants with their usage: reads it and the period before, and says how to save all pages.
-// Invariant: a page takes two requests however many tenants there are, and only exact totals are compared.
+// The usage of all tenants: reads a ranking or a page by name, the grand total and the period before, and says how to
+// save all pages.
+// Invariant: the number of requests has a limit however many tenants there are, and only exact totals are compared.
 
 import { periodBefore } from "./change.js";
 import { csvField, filePart } from "./csv.js";
 import { Failure, read } from "./dom.js";
 import { queryOf, spanOf } from "./period.js";
+import { GROUPS_MAX } from "./ranking.js";
+import { addsUp, amountsOf, groupsOf } from "./stacks.js";
 
 /** @typedef {import("./period.js").Choice} Choice */
 /** @typedef {import("./period.js").Span} Span */
 /** @typedef {{tenant: string, total: number | string | null, buckets: (Span & {count?: number, value?: string | null})[]}} Entry */
 /** @typedef {import("./notices.js").Exactness & {tenants: Entry[], next_cursor?: string}} Page */
 /** @typedef {import("./stacks.js").Amounts & {tenant: string, before: string | null}} Row */
-/** @typedef {Choice & {prefix: string, cursor: string}} Selection */
+/** @typedef {import("./notices.js").Exactness & import("./stacks.js").Grouped} Total */
+/** @typedef {Choice & {prefix: string, cursor: string, order: string, top: string}} Selection `order` is "name", or empty to rank. */
 /** @typedef {Awaited<ReturnType<typeof readTotals>>} Totals */
 
-/** The tenants of a page, and of a request of the invoice run: the most that the service gives, then ever fewer. */
+/** The tenants of a page, and of a request of a download: the most that the service gives, then ever fewer. */
 const PAGE_TENANTS = 20;
 const RUN_LIMITS = [1000, 100, 10, 1];
+/** The lengths of a ranking that are offered. With 190 days, the last nears the service's limit of buckets. */
+const TOPS = [PAGE_TENANTS, 100, 500];
+/** The longest ranking that the service gives. */
+const TOP_MAX = 1000;
 /** The most meters that are offered, and the most dimensions of each. */
 const METERS_MAX = 200;
 
 /** @param {string} meter */
-function routeOf(meter) {
+export function routeOf(meter) {
   // A browser would resolve these two, and ask another route.
   if (/^\.\.?$/.test(meter)) throw new Failure(null, "No meter has this name", "A name can't be . or .. alone.");
   return meter ? `meters/${encodeURIComponent(meter)}` : "usage";
 }
 
+/** @type {(selection: Selection) => boolean} The service ranks only meters. */
+export const ranks = ({ meter, order }) => Boolean(meter) && !order;
+
+/** @type {(selection: Selection) => URLSearchParams} Without the parameters that differ between the requests. */
+function baseQuery(selection) {
+  const query = queryOf(selection);
+  for (const name of ["meter", "by", "order", "top"]) query.delete(name);
+  return query;
+}
+
 /** @type {(selection: Selection, span: Span) => URLSearchParams} Asks for one bucket. */
-const wholeQuery = (selection, span) => queryOf({ ...selection, ...span, meter: "", step: "none" });
+const wholeQuery = (selection, span) => baseQuery({ ...selection, ...span, step: "none" });
 
 /** @type {(value: number | string | null | undefined) => string | null} */
 const asText = (value) => (value == null ? null : String(value));
 
-/** @type {(selection: Selection, span: Span, signal: AbortSignal) => Promise<{page?: Page, failure?: Failure}>} */
-async function readBefore(selection, span, signal) {
-  const before = periodBefore(span, selection);
-  if (!before) return {};
-  try {
-    /** @type {Page} */
-    const page = await read(`${routeOf(selection.meter)}?${wholeQuery(selection, before)}&limit=${PAGE_TENANTS}`, signal);
-    return page.exact ? { page } : { failure: new Failure(null, "Its numbers are not exact", "See the overview.") };
-  } catch (failure) {
-    if (failure instanceof Failure) return { failure };
-    throw failure;
+/** @type {<Value>(reading: Promise<Value>) => Promise<{value?: Value, failure?: Failure}>} For a part that the page can do without. */
+const attempt = (reading) => reading.then((value) => ({ value }), (failure) => {
+  if (failure instanceof Failure) return { failure };
+  throw failure;
+});
+
+/**
+ * The totals of the period before: of the listed tenants, and of all tenants.
+ * @param {Selection} selection
+ * @param {Span} span
+ * @param {string[]} tenants
+ * @param {AbortSignal} signal
+ */
+async function readBefore(selection, span, tenants, signal) {
+  const [route, query, isRanked] = [routeOf(selection.meter), wholeQuery(selection, span), ranks(selection)];
+  /** @type {Page} */
+  const page = await read(`${route}?${query}&${isRanked ? `top=${TOP_MAX}` : `limit=${PAGE_TENANTS}`}`, signal);
+  /** @type {Total | null} */
+  const grand = isRanked && addsUp(selection.measure) ? await read(`${route}/total?${query}`, signal) : null;
+  if (!page.exact || grand?.exact === false) throw new Failure(null, "Its numbers are not exact", "See the overview.");
+  const totals = new Map(page.tenants.map(({ tenant, total }) => [tenant, asText(total)]));
+  // A leading tenant may have been too small for the earlier ranking.
+  const newcomers = isRanked ? tenants.filter((tenant) => !totals.has(tenant)).slice(0, PAGE_TENANTS) : [];
+  query.delete("prefix");
+  for (const tenant of newcomers) {
+    /** @type {Total} */
+    const answer = await read(`tenant/meter?${query}&${new URLSearchParams({ tenant, meter: selection.meter })}`, signal);
+    if (answer.exact) totals.set(tenant, answer.total);
   }
+  const { length } = page.tenants;
+  // A ranking lists idle tenants too, so a short one has all tenants of the meter.
+  return { totals, total: grand?.total, span: length ? spanOf(page.tenants[0].buckets) : null, tenantCount: isRanked && length < TOP_MAX ? length : null };
+}
+
+/**
+ * The total of all tenants, with its greatest groups. `failure` says why the groups are missing.
+ * @param {Selection} selection
+ * @param {Span} span
+ * @param {AbortSignal} signal
+ */
+async function readGrand(selection, span, signal) {
+  /** @type {(query: string) => Promise<Total>} */
+  const ask = (query) => read(`${routeOf(selection.meter)}/total?${query}`, signal);
+  const [query, grouping] = [baseQuery(selection), new URLSearchParams({ by: selection.by, top: String(GROUPS_MAX) })];
+  query.set("to", span.to);
+  const stepped = selection.by ? await attempt(ask(`${query}&${grouping}`)) : {};
+  const whole = stepped.value ?? await ask(String(query));
+  // Groups that are too many for a chart may still be ranked with one bucket each.
+  const { value, failure } = stepped.failure?.status === 400 ? await attempt(ask(`${wholeQuery(selection, span)}&${grouping}`)) : stepped;
+  const groups = value ? groupsOf(value, selection.by.split(",")) : [];
+  return { ...amountsOf(whole), groups, hasAll: groups.length < GROUPS_MAX, exact: whole.exact && value?.exact !== false, failure };
 }
 
 /**
@@ -52,58 +109,58 @@ async function readBefore(selection, span, signal) {
  * @param {AbortSignal} signal
  */
 export async function readTotals(selection, signal) {
-  const query = queryOf({ ...selection, meter: "" });
-  /** @type {Page} */
-  const page = await read(`${routeOf(selection.meter)}?${query}&limit=${PAGE_TENANTS}`, signal);
-  const buckets = page.tenants[0]?.buckets ?? [];
-  const before = buckets.length && page.exact ? await readBefore(selection, spanOf(buckets), signal) : {};
-  const earlier = before.page?.tenants ?? [];
+  const [query, isRanked] = [baseQuery(selection), ranks(selection)];
+  const top = TOPS.find((length) => length >= Number(selection.top)) ?? PAGE_TENANTS;
+  /** @type {Page} One more tenant tells whether a ranking goes on. */
+  const page = await read(`${routeOf(selection.meter)}?${query}&${isRanked ? `top=${top + 1}` : `limit=${PAGE_TENANTS}`}`, signal);
+  const [listed, buckets] = [page.tenants.slice(0, top), page.tenants[0]?.buckets ?? []];
+  const span = buckets.length ? spanOf(buckets) : null;
+  const earlier = span && page.exact ? periodBefore(span, selection) : null;
+  const [grand, before] = await Promise.all([
+    span && isRanked && addsUp(selection.measure) ? readGrand(selection, span, signal) : null,
+    earlier && attempt(readBefore(selection, earlier, listed.map(({ tenant }) => tenant), signal)),
+  ]);
   /** @type {Row[]} */
-  const rows = page.tenants.map(({ tenant, total, buckets }) => ({
+  const rows = listed.map(({ tenant, total, buckets }) => ({
     tenant,
     total: asText(total),
     values: buckets.map((bucket) => asText(bucket.count ?? bucket.value)),
-    before: asText(earlier.find((it) => it.tenant === tenant)?.total),
+    before: before?.value?.totals.get(tenant) ?? null,
   }));
-  const { exact, missing_partitions, next_cursor: next } = page;
+  const { missing_partitions, next_cursor: next } = page;
+  const isWhole = !next && !selection.cursor && page.tenants.length <= top;
   return {
-    rows, buckets, exact, missing_partitions, next,
+    rows, buckets, missing_partitions, next, isRanked, isWhole,
+    exact: page.exact && grand?.exact !== false,
+    grand: grand && { ...grand, before: grand.exact ? before?.value?.total ?? null : null },
     step: query.get("step") ?? "",
-    before: earlier.length ? spanOf(earlier[0].buckets) : null,
-    uncompared: before.failure,
-    isWhole: !next && !selection.cursor,
+    before: before?.value?.span,
+    uncompared: before?.failure,
+    tenantCount: isWhole ? rows.length : before?.value?.tenantCount,
+    nextTop: isRanked && !isWhole ? TOPS.find((length) => length > top) : undefined,
   };
 }
 
 /**
- * Adds the meters of tenants to `meters`: one request at a time, and none for a tenant in `asked`.
- * @param {string[]} tenants
- * @param {{asked: Set<string>, meters: Map<string, string[]>}} known Each meter has its dimensions.
+ * The meters of the selected tenants, with their dimensions.
+ * @param {Selection} selection
  * @param {AbortSignal} signal
  */
-export async function findMeters(tenants, { asked, meters }, signal) {
-  for (const tenant of tenants.filter((it) => !asked.has(it))) {
-    /** @type {Promise<{meters: import("./usage-form.js").Meter[]}>} */
-    const listing = read(`tenant/meters?${new URLSearchParams({ tenant, consistency: "eventual" })}`, signal);
-    // The list is a convenience: any name can be typed.
-    const answer = await listing.catch(() => null);
-    signal.throwIfAborted();
-    if (!answer) return;
-    asked.add(tenant);
-    for (const { meter, dimensions } of answer.meters) {
-      const names = [...new Set([...meters.get(meter) ?? [], ...dimensions])].slice(0, METERS_MAX);
-      if (meters.has(meter) || meters.size < METERS_MAX) meters.set(meter, names.sort());
-    }
-  }
+export async function findMeters({ prefix }, signal) {
+  /** @type {Promise<{meters: import("./usage-form.js").Meter[]}>} */
+  const listing = read(`meters?${new URLSearchParams({ prefix, consistency: "eventual" })}`, signal);
+  // The list is a convenience: any name can be typed.
+  const meters = (await attempt(listing)).value?.meters ?? [];
+  return meters.slice(0, METERS_MAX).map(({ meter, dimensions }) => ({ meter, dimensions: dimensions.slice(0, METERS_MAX) }));
 }
 
 /**
- * The invoice run: a row for each tenant, with the columns of `headcount usage --format csv`.
+ * The live totals: a row for each tenant, with the columns of `headcount usage --format csv`.
  * @param {Selection} selection
  * @param {Span} span With an end, so that all pages have the same period.
  * @returns {import("./download.js").Listing}
  */
-export function invoiceRun(selection, span) {
+export function liveTotals(selection, span) {
   const { meter, measure, of } = selection;
   const query = wholeQuery({ ...selection, cursor: "" }, span);
   // What was posted at other coordinators is billed too.

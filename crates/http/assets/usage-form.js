@@ -3,6 +3,7 @@
 
 import { h, refill } from "./dom.js";
 import { RANGES, UNITS, addDays, daysOf } from "./period.js";
+import { addsUp } from "./stacks.js";
 
 /** @typedef {import("./period.js").Choice} Choice */
 /** @typedef {{meter: string, dimensions: string[]}} Meter */
@@ -82,7 +83,7 @@ function commonFields(more) {
     [range.value, zone.value, measure.value] = [choice.range, choice.tz, choice.measure];
     [first.value, last.value] = daysOf(choice);
   };
-  return { days: { Range: range, "First day": first, "Last day": last }, zone, measure, of, get, set, offer };
+  return { days: { Range: range, "First day": first, "Last day": last }, zone, measure, of, get, set, offer, dimensionsOf };
 }
 
 /** @type {(fields: Record<string, HTMLElement>, submit: () => void) => HTMLFormElement} */
@@ -144,21 +145,26 @@ export function usageForm(apply) {
 export function allUsageForm(apply) {
   const common = commonFields([]);
   const [meter, typed, prefix] = [select([]), text({ maxlength: 64 }), text({ type: "search", maxlength: 256 })];
-  let chosen = "";
+  const by = select([]);
+  let shown = { meter: "", by: "", order: "" };
   /** @type {string[]} */
   let meters = [];
   const submit = () => {
     reveal(typed, meter.value === TYPED);
     if (meter.value === TYPED && !typed.value) return typed.focus();
-    apply({ ...common.get(meter.value === TYPED ? typed.value : meter.value), prefix: prefix.value, cursor: "" });
+    const choice = common.get(meter.value === TYPED ? typed.value : meter.value);
+    const hasDimension = choice.meter === shown.meter || common.dimensionsOf(choice.meter).includes(by.value);
+    const grouped = hasDimension && addsUp(choice.measure) ? by.value : "";
+    apply({ ...choice, by: grouped, prefix: prefix.value, order: shown.order, top: "", cursor: "" });
   };
-  const fields = { ...common.days, "Time zone": common.zone, Meter: meter, "Its name": typed, Measure: common.measure, "Values of": common.of, "Tenant prefix": prefix };
+  const fields = { ...common.days, "Time zone": common.zone, Meter: meter, "Its name": typed, Measure: common.measure, "Values of": common.of, "Group by": by, "Tenant prefix": prefix };
   const element = formOf(fields, submit);
   /** @type {(value: string) => void} */
   const list = (value) => {
-    const names = [...new Set(["", ...meters, chosen])].map((name) => [name, name || "None (ids)"]);
+    const names = [...new Set(["", ...meters, shown.meter])].map((name) => [name, name || "None (ids)"]);
     refill(meter, [...select([...names, [TYPED, "Another…"]]).options]);
     meter.value = value;
+    offerNames(by, "Nothing", common.dimensionsOf(shown.meter), shown.by);
   };
   const offer = (/** @type {Meter[]} */ next) => {
     meters = next.map((known) => known.meter);
@@ -166,8 +172,9 @@ export function allUsageForm(apply) {
     list(meter.value);
   };
   const set = (/** @type {import("./totals.js").Selection} */ selection) => {
-    [chosen, prefix.value, typed.value] = [selection.meter, selection.prefix, ""];
-    list(chosen);
+    [shown, prefix.value, typed.value] = [selection, selection.prefix, ""];
+    list(shown.meter);
+    reveal(by, addsUp(selection.measure) && !selection.order);
     if (document.activeElement === typed) meter.focus();
     reveal(typed, false);
     common.set(selection);

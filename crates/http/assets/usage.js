@@ -1,10 +1,13 @@
 // A tenant's usage by period. The address has the choice, and only the answer to the latest request is shown.
 
 import { bars, idCounts } from "./bars.js";
+import { allTime, busiestMeter } from "./busiest.js";
 import { csvField, filePart, saveCsv } from "./csv.js";
 import { Failure, count, h, mayPass, read, refill, refreshing, setText, trouble } from "./dom.js";
+import { download } from "./download.js";
 import { howToSend, warning } from "./notices.js";
 import { UNITS, addDays, addressOf, choiceOf, periodLabel, queryOf, spanOf, todayIn } from "./period.js";
+import { groupRanking } from "./ranking.js";
 import { usageForm } from "./usage-form.js";
 
 /** @typedef {import("./bars.js").Bucket} Bucket */
@@ -16,9 +19,11 @@ import { usageForm } from "./usage-form.js";
 /** @typedef {import("./notices.js").Exactness} Exactness */
 /**
  * @typedef {Exactness & {headline: (Node | string)[], meaning: string, isEmpty: boolean, save: () => void,
- *   legend?: Node | null, notice?: Node | null, buckets?: Span[], content?: import("./bars.js").Content,
+ *   legend?: Node | null, buckets?: Span[], content?: import("./bars.js").Content,
+ *   grouping?: import("./ranking.js").Grouping, listing?: import("./download.js").Listing,
  *   source?: import("./readings.js").Source, readings?: typeof import("./readings.js").readings,
  *   explain: () => Promise<HTMLElement[]>}} Report The parts of the page for an answer. `explain` says why it is empty.
+ *   `listing` replaces `save` if the answer has only a part of the file.
  */
 /**
  * @typedef {object} Reading What one read of the page works with.
@@ -33,7 +38,7 @@ import { usageForm } from "./usage-form.js";
 const REFRESH_MS = 60_000;
 
 /** @param {Usage} usage */
-function download({ tenant, measure, window, buckets, exact }) {
+function saveIds({ tenant, measure, window, buckets, exact }) {
   const [column, cell] = window ? [",window", `,${window}`] : ["", ""];
   const rows = buckets.map((it) => `${csvField(tenant)},${measure},${it.from},${it.to},${it.count},${exact}${cell}\n`);
   const head = `tenant,measure,from,to,count,exact${column}\n`;
@@ -94,7 +99,7 @@ async function ofIds(reading, query) {
     // A window may have ids from before the range.
     isEmpty: buckets.every((bucket) => bucket.count === 0),
     content: idCounts(buckets.map((bucket) => bucket.count)),
-    save: () => download(answer),
+    save: () => saveIds(answer),
     explain: () => explain(reading, answer),
   };
 }
@@ -122,6 +127,24 @@ function remedyOf({ status, detail }, { tenant, choice }) {
   return h("p", {}, h("a", { href: `${pageOf(tenant)}?${addressOf({ ...choice, step: "" })}` }, "Use a step that fits the range"));
 }
 
+/** @param {() => Report | undefined} shown */
+function csvButtons(shown) {
+  const whole = h("button", { class: "plain", onclick: () => shown()?.save() }, "Download CSV");
+  const paged = download("Download CSV", () => {
+    const listing = shown()?.listing;
+    if (!listing) throw new Failure(null, "The period is not known yet");
+    return listing;
+  });
+  paged.button.className = "plain";
+  const update = () => {
+    const report = shown();
+    whole.disabled = paged.button.disabled = !report;
+    if (report) [whole.hidden, paged.button.hidden] = [Boolean(report.listing), !report.listing];
+    else paged.cancel();
+  };
+  return { buttons: [whole, paged.button], status: paged.status, update, cancel: paged.cancel };
+}
+
 /**
  * The elements that show a report, or why there is none.
  * @param {Pick<import("./readings.js").Host, "narrowing" | "narrow">} address
@@ -129,20 +152,23 @@ function remedyOf({ status, detail }, { tenant, choice }) {
 function results(address) {
   /** @type {ReturnType<NonNullable<Report["readings"]>> | undefined} */
   let list;
-  const below = h("div");
+  const ranking = groupRanking("h3");
+  const below = h("div", {}, ranking.element);
   /** @type {Report | undefined} */
   let shown;
   const chart = bars();
   const [total, meaning] = [h("p", { role: "status" }), h("p", { class: "quiet" })];
   const [legend, empty, problem] = [h("div"), h("div", { role: "status" }), h("div", { role: "alert" })];
-  const save = h("button", { class: "plain", onclick: () => shown?.save() }, "Download CSV");
-  const [lead, head] = [h("div", { class: "lead", hidden: true }), h("div", { class: "row" }, meaning, save)];
-  const result = h("div", { class: "box summary", hidden: true }, head, empty, legend, chart.element);
+  const saving = csvButtons(() => shown);
+  const [lead, head] = [h("div", { class: "lead", hidden: true }), h("div", { class: "row" }, meaning, saving.buttons)];
+  const result = h("div", { class: "box summary", hidden: true }, head, saving.status, empty, legend, chart.element);
   /** @type {(report: Report, step: string) => Promise<void>} */
   const show = async (report, step) => {
     shown = report;
-    save.disabled = result.hidden = false;
-    refill(problem, warning(report), report.notice ?? null);
+    result.hidden = false;
+    saving.update();
+    ranking.show(report.grouping);
+    refill(problem, warning(report));
     const hadFocus = total.contains(document.activeElement);
     // Plain items have no time, so an empty period of ids leaves the lead to the tenant's count.
     lead.hidden = report.isEmpty && !report.source;
@@ -159,7 +185,7 @@ function results(address) {
     legend.querySelector(".heat")?.scrollTo(scrollLeft, scrollTop);
     [meaning.hidden, chart.element.hidden] = [report.isEmpty, report.isEmpty || !report.content];
     if (report.buckets && report.content) chart.set(report.buckets, step, report.content);
-    if (!list && report.readings) below.append((list = report.readings({ ...address, chart, legend, total })).element);
+    if (!list && report.readings) below.append((list = report.readings({ ...address, chart, legend, total, ranking: ranking.element })).element);
     below.hidden = !report.source;
     if (report.source) list?.show(report.source, report.isEmpty);
     refill(empty, report.isEmpty ? await report.explain() : null);
@@ -178,15 +204,15 @@ function results(address) {
   /** The last answer stays in view, so that the page does not jump, but is no longer offered for download. */
   const expire = () => {
     shown = undefined;
-    save.disabled = true;
+    saving.update();
     empty.replaceChildren();
     list?.stop();
   };
-  return { lead, elements: [problem, result, below], show, fail, expire, close: () => [list?.stop(), chart.close()] };
+  return { lead, elements: [problem, result, below], show, fail, expire, close: () => [list?.stop(), saving.cancel(), chart.close()] };
 }
 
 /**
- * Offers the meters, and chooses the first if the address leaves that open and there are no ids to show.
+ * Offers the meters, and chooses the busiest if the address leaves that open and there are no ids to show.
  * @param {Pick<Reading, "tenant" | "signal">} reading
  * @param {URLSearchParams} address
  * @param {{offer: (meters: import("./usage-form.js").Meter[]) => void, set: (choice: Reading["choice"]) => void}} form
@@ -199,9 +225,12 @@ async function findMeters(reading, address, form) {
   if (address.get("meter") || address.get("measure") || address.get("window")) return;
   /** @type {Promise<{counts: {count: number}[]}>} */
   const counting = get(reading, "counts");
-  const [first] = (await counting.catch(() => null))?.counts[0].count === 0 ? await offered : [];
-  if (!first || reading.signal.aborted) return;
-  address.set("meter", first.meter);
+  const meters = (await counting.catch(() => null))?.counts[0].count === 0 ? await offered : [];
+  const pathOf = (/** @type {string} */ meter) => `tenant/meter?${new URLSearchParams({ tenant: reading.tenant, meter })}`;
+  const search = (/** @type {import("./busiest.js").Period} */ period) => busiestMeter(meters, pathOf, period, reading.signal);
+  const busiest = meters.length > 1 && (await search(choiceOf(address)) || await search(allTime()));
+  if (meters.length === 0 || reading.signal.aborted) return;
+  address.set("meter", busiest || meters[0].meter);
   form.set(choiceOf(address));
 }
 

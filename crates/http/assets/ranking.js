@@ -1,0 +1,137 @@
+// Tenants or groups as a ranked table, with a trend and a share in each row.
+// Invariant: names stay text, and floats give only the sizes of bars.
+
+import { changeOf } from "./change.js";
+import { amount, paddingFor, unitsOf } from "./decimal.js";
+import { count, h, refill, setText } from "./dom.js";
+import { addsUp, colorOf, labelOf, nameOf } from "./stacks.js";
+
+/** @typedef {import("./stacks.js").Group} Group */
+/** @typedef {import("./stacks.js").Amounts & {label: Node, color: string, before?: string | null, totalHref?: string}} Line */
+/**
+ * @typedef {object} Grouping
+ * @property {string[]} by
+ * @property {Group[]} groups
+ * @property {boolean} hasAll False if the groups are only the greatest.
+ * @property {string | null} total Of all groups, listed or not.
+ * @property {string} measure
+ * @property {import("./stacks.js").Series[]} series The chart's series, whose colours the rows share.
+ * @property {(groups: Group[]) => string[] | null} [whereOf] The filters for a group's readings, which make its name a button.
+ */
+
+/** The most groups that are ranked, and the groups that are shown until the user asks for more. */
+export const GROUPS_MAX = 100;
+const FIRST_GROUPS = 10;
+/** The height of a small chart in its own units, and the least of a bar that is not 0. */
+const SPARK_HEIGHT = 100;
+const BAR_HEIGHT_MIN = 3;
+
+/** @type {(tag: string, attributes: Record<string, string>, ...children: Element[]) => Element} */
+function svg(tag, attributes, ...children) {
+  const element = document.createElementNS("http://www.w3.org/2000/svg", tag);
+  for (const [attribute, value] of Object.entries(attributes)) element.setAttribute(attribute, value);
+  element.append(...children);
+  return element;
+}
+
+/** @type {(values: (string | null)[], color: string) => Element} Bars from 0, on a scale of their own. */
+function spark(values, color) {
+  const heights = values.map(Number);
+  const [low, high] = [Math.min(0, ...heights), Math.max(0, ...heights)];
+  const scale = SPARK_HEIGHT / (high - low || 1);
+  const zero = low === high ? SPARK_HEIGHT : high * scale;
+  const width = values.length > 48 ? 1 : 0.8;
+  const bars = heights.map((it, at) =>
+    (it ? `M${at} ${zero}h${width}v${-Math.sign(it) * Math.max(Math.abs(it) * scale, BAR_HEIGHT_MIN)}h${-width}z` : ""));
+  const [least, most] = [Math.min, Math.max].map((pick) => {
+    const known = values.filter((it) => it != null);
+    return amount(known[known.map(Number).indexOf(pick(...known.map(Number)))] ?? null);
+  });
+  return svg("svg", {
+    class: "spark", "data-color": color, viewBox: `0 0 ${values.length} ${SPARK_HEIGHT}`, preserveAspectRatio: "none",
+    role: "img", "aria-label": `Lowest ${least}, highest ${most}`,
+  }, svg("path", { class: "zero", d: `M0 ${zero}H${values.length}` }), svg("path", { d: bars.join("") }));
+}
+
+/** @type {(part: string | null, whole: string) => (Element | string)[]} With credits, a part may be no fraction of the whole. */
+function shareOf(part, whole) {
+  const [units, all] = [unitsOf(part ?? "0"), unitsOf(whole)];
+  if (all <= 0n || units < 0n || units > all) return ["–"];
+  const tenths = (units * 2000n + all) / (2n * all);
+  const bar = svg("svg", { viewBox: "0 0 1000 1", preserveAspectRatio: "none", "aria-hidden": "true" },
+    svg("rect", { width: String(tenths), height: "1" }));
+  return [tenths === 0n && units > 0n ? "<0.1%" : `${tenths / 10n}.${tenths % 10n}%`, bar];
+}
+
+/** @type {<Row extends {total: string | null}>(rows: Row[]) => Row[]} The greatest first, and unknown totals last. */
+export const ranked = (rows) => rows.toSorted((a, b) =>
+  (a.total == null || b.total == null ? Number(a.total == null) - Number(b.total == null) : Number(unitsOf(b.total) - unitsOf(a.total))));
+
+/**
+ * @param {string} subject The heading of the names.
+ * @param {Line[]} lines
+ * @param {{isRanked: boolean, whole: string | null}} options Shares are shown if `whole` is known.
+ */
+export function rankingTable(subject, lines, { isRanked, whole }) {
+  const [ofTotal, ofBefore] = [paddingFor(lines.map((line) => line.total)), paddingFor(lines.map((line) => line.before ?? null))];
+  const [hasTrend, hasBefore] = [lines.some((line) => line.values.length > 1), lines.some((line) => line.before !== undefined)];
+  /** @type {(line: Line, at: number) => HTMLElement} */
+  const row = ({ label, color, values, total, totalHref, before = null }, at) => h("tr", {},
+    isRanked ? h("td", { class: "rank" }, count(at + 1)) : null,
+    h("th", { scope: "row", class: "subject" }, label),
+    hasTrend ? h("td", { class: "trend" }, spark(values, color)) : null,
+    h("td", { class: "number amount", "data-padding": ofTotal(total) }, totalHref ? h("a", { href: totalHref }, amount(total)) : amount(total)),
+    whole == null ? null : h("td", { class: "share", "data-color": color }, shareOf(total, whole)),
+    hasBefore ? h("td", { class: "number before", "data-padding": ofBefore(before) }, amount(before)) : null,
+    hasBefore ? h("td", { class: "number delta" }, changeOf(total, before)) : null);
+  /** @type {(label: string, kind: string, isShown?: boolean) => HTMLElement | null} */
+  const head = (label, kind, isShown = true) => (isShown ? h("th", { scope: "col", class: kind }, label) : null);
+  return h("table", { class: "list totals" },
+    h("thead", {}, h("tr", {},
+      head("#", "rank", isRanked), head(subject, "subject"), head("Trend", "trend", hasTrend), head("Total", "number amount"),
+      head("Share", "share", whole != null), head("Before", "number before", hasBefore), head("Change", "number delta", hasBefore))),
+    h("tbody", {}, lines.map(row)));
+}
+
+/** @type {(grouping: Grouping) => Line[]} */
+const linesOf = ({ groups, series, whereOf }) => ranked(groups).map((group) => {
+  const [where, text] = [whereOf?.([group]), nameOf(labelOf(group))];
+  return { ...group, color: colorOf(group, series), label: where ? h("button", { "data-where": JSON.stringify(where) }, text) : text };
+});
+
+/**
+ * The groups of a meter, ranked. New numbers keep the focus, and keep the table unfolded.
+ * @param {"h2" | "h3"} heading
+ */
+export function groupRanking(heading) {
+  /** @type {Grouping | undefined} */
+  let shown;
+  let isUnfolded = false;
+  const [title, hint, table] = [h(heading), h("span", { class: "quiet" }), h("div")];
+  const more = h("button", { class: "plain" });
+  const element = h("div", { class: "ranking groups", hidden: true }, h("div", { class: "row" }, title, hint), table, more);
+  const draw = () => {
+    element.hidden = !shown?.groups.length;
+    if (!shown?.groups.length) return table.replaceChildren();
+    const { by, groups, hasAll, total, measure, whereOf } = shown;
+    const lines = linesOf(shown).slice(0, isUnfolded ? GROUPS_MAX : FIRST_GROUPS);
+    setText(title, `${hasAll && lines.length === groups.length ? "Ranked" : `Top ${lines.length}`} by ${by.join(", ")}`);
+    setText(hint, whereOf ? `Choose a name for its ${measure === "distinct" ? "values" : "readings"}.` : "");
+    const buttons = () => [...table.querySelectorAll("button")];
+    const focused = buttons().find((button) => button === document.activeElement)?.dataset.where;
+    refill(table, rankingTable(by.join(", "), lines, { isRanked: true, whole: addsUp(measure) ? total : null }));
+    buttons().find((button) => button.dataset.where === focused)?.focus({ preventScroll: true });
+    more.hidden = groups.length <= FIRST_GROUPS;
+    setText(more, isUnfolded ? "Fewer groups" : "More groups");
+  };
+  more.addEventListener("click", () => {
+    isUnfolded = !isUnfolded;
+    draw();
+    if (!isUnfolded) element.scrollIntoView({ block: "nearest" });
+  });
+  const show = (/** @type {Grouping | undefined} */ next) => {
+    shown = next;
+    draw();
+  };
+  return { element, show };
+}
