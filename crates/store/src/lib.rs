@@ -450,6 +450,17 @@ pub trait StoreReader: Clone + Send + Sync + 'static {
         PendingRead::Known(Scan::Done(Metered::default()))
     }
 
+    /// Like [`meters`](Self::meters), but a read that turns out to be long continues while the caller
+    /// allows it. Only otherwise is it returned as a long scan, which starts again.
+    fn meters_continuing(
+        &self,
+        committed: &RwLockReadGuard<'_, CommittedState>,
+        question: &MeterQuestion,
+        _may_continue: usage::MayContinue,
+    ) -> PendingRead<Scan<Metered>> {
+        self.meters(committed, question)
+    }
+
     /// Begins to read from a position of this store, whose cold epochs are on disk. Must not be
     /// called while a [`committed`](Self::committed) is held.
     fn read_position<T: Send + 'static>(

@@ -2,6 +2,7 @@
 //!
 //! Invariant: a scan belongs to the commit in which it was begun, however late it runs.
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use crate::StoreError;
@@ -26,6 +27,9 @@ pub struct UsageOf {
 /// Runs a long scan. Returns `None` early once the cancellation flag is set.
 pub type RunScan<T = Vec<Usage>> =
     Box<dyn FnOnce(&AtomicBool) -> Result<Option<T>, StoreError> + Send>;
+
+/// Is asked repeatedly once a read has turned out to be long, and tells whether the read may continue.
+pub type MayContinue = Arc<dyn Fn() -> bool + Send + Sync>;
 
 /// A result, by default the usage of each tenant in order, or the scan that computes it.
 pub enum Scan<T = Vec<Usage>> {

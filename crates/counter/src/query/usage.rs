@@ -7,16 +7,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 
 use futures_util::FutureExt;
+use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::answer::CommittedGuard;
-use super::turns::{ScanSlot, Turns};
+use super::turns::{Number, ScanSlot, Turns};
 use crate::LocalCounter;
 use headcount_rpc::{
     Answer, Answering, Answers, MeterQuery, QueryError, ReadRequirement, SCAN_TIME_MAX, Scanned,
     Share, UsageQuery,
 };
-use headcount_store::usage::{RunScan, Scan, UsageOf};
+use headcount_store::usage::{MayContinue, RunScan, Scan, UsageOf};
 use headcount_store::{PendingRead, StoreReader};
 
 /// The most sightings that one scan reads: about half of [`SCAN_TIME_MAX`] on two processors, if
@@ -25,12 +26,34 @@ const SIGHTINGS_MAX: u64 = 2_000_000_000;
 
 static TURNS: LazyLock<Turns> = LazyLock::new(Turns::default);
 
+/// What a query shares with the threads that read for it.
+struct ScanState {
+    counter: Number,
+    share: Share,
+    /// Taken when the read turns out to be long, and held until its threads have ended.
+    slot: Mutex<Option<ScanSlot<'static>>>,
+    is_cancelled: AtomicBool,
+}
+
+impl ScanState {
+    fn enter(&self) -> Result<ScanSlot<'static>, QueryError> {
+        TURNS.enter(self.counter, self.share.clone())
+    }
+
+    /// Whether the read has a turn as a long scan, or gets one without waiting.
+    fn may_continue(&self) -> bool {
+        let mut slot = self.slot.lock();
+        *slot = slot.take().or_else(|| self.enter().ok());
+        slot.as_mut().is_some_and(ScanSlot::has_turn) && !self.is_cancelled.load(Ordering::Relaxed)
+    }
+}
+
 /// Ends a scan when it is dropped.
-struct Cancellation(Arc<AtomicBool>);
+struct Cancellation(Arc<ScanState>);
 
 impl Drop for Cancellation {
     fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
+        self.0.is_cancelled.store(true, Ordering::Relaxed);
     }
 }
 
@@ -47,7 +70,7 @@ impl<R: StoreReader> Answers<UsageQuery> for LocalCounter<R> {
                 measure: query.measure(),
                 shape: query.shape(),
             };
-            let begin = |committed: &CommittedGuard<'_>| self.reader.usage(committed, &asked);
+            let begin = |committed: &CommittedGuard<'_>, _| self.reader.usage(committed, &asked);
             let Answer { coverage, value } =
                 self.scanned(requirement, query.share(), begin).await?;
             let too_large = |sightings| Scanned::TooLarge {
@@ -68,8 +91,10 @@ impl<R: StoreReader> Answers<MeterQuery> for LocalCounter<R> {
         requirement: &'a ReadRequirement,
     ) -> Answering<'a, MeterQuery> {
         async move {
-            let begin =
-                |committed: &CommittedGuard<'_>| self.reader.meters(committed, &query.question);
+            let begin = |committed: &CommittedGuard<'_>, may_continue| {
+                self.reader
+                    .meters_continuing(committed, &query.question, may_continue)
+            };
             let Answer { coverage, value } =
                 self.scanned(requirement, query.share(), begin).await?;
             let value = value.map_err(|_| QueryError::Busy)?;
@@ -85,7 +110,7 @@ impl<R: StoreReader> LocalCounter<R> {
         &self,
         requirement: &ReadRequirement,
         share: Share,
-        begin: impl Fn(&CommittedGuard<'_>) -> PendingRead<Scan<T>>,
+        begin: impl Fn(&CommittedGuard<'_>, MayContinue) -> PendingRead<Scan<T>>,
     ) -> Result<Answer<Result<T, u64>>, QueryError> {
         let scanned = self.scan_in_turn(requirement, share, begin);
         let scanned = timeout(requirement.wait + SCAN_TIME_MAX, scanned);
@@ -101,25 +126,35 @@ impl<R: StoreReader> LocalCounter<R> {
         &self,
         requirement: &ReadRequirement,
         share: Share,
-        begin: impl Fn(&CommittedGuard<'_>) -> PendingRead<Scan<T>>,
+        begin: impl Fn(&CommittedGuard<'_>, MayContinue) -> PendingRead<Scan<T>>,
     ) -> Result<Answer<Result<T, u64>>, QueryError> {
-        let mut with_turn = None;
+        let state = Arc::new(ScanState {
+            counter: self.scans,
+            share,
+            slot: Mutex::default(),
+            is_cancelled: AtomicBool::new(false),
+        });
+        let _cancellation = Cancellation(Arc::clone(&state));
+        let begin = |committed: &CommittedGuard<'_>| {
+            let state = Arc::clone(&state);
+            begin(committed, Arc::new(move || state.may_continue()))
+        };
         loop {
             let Answer { coverage, value } = self.answer(requirement, &begin).await?;
             let value = match value {
                 Scan::Done(found) => Ok(found),
                 Scan::Long { sightings, .. } if sightings > SIGHTINGS_MAX => Err(sightings),
                 Scan::Long { run, .. } => {
-                    let enter = || TURNS.enter(self.scans, share.clone());
-                    let mut place = with_turn.take().map_or_else(enter, Ok)?;
+                    let place = state.slot.lock().take();
+                    let mut place = place.map_or_else(|| state.enter(), Ok)?;
                     if !place.has_turn() {
                         drop(run);
                         place.turn().await?;
-                        with_turn = Some(place);
+                        *state.slot.lock() = Some(place);
                         // An identical scan may have cached its result meanwhile.
                         continue;
                     }
-                    Ok(scan(run, place).await?)
+                    Ok(scan(run, place, Arc::clone(&state)).await?)
                 }
             };
             return Ok(Answer { coverage, value });
@@ -131,16 +166,15 @@ impl<R: StoreReader> LocalCounter<R> {
 async fn scan<T: Send + 'static>(
     run: RunScan<T>,
     turn: ScanSlot<'static>,
+    state: Arc<ScanState>,
 ) -> Result<T, QueryError> {
-    let cancellation = Cancellation(Arc::default());
-    let is_cancelled = Arc::clone(&cancellation.0);
     #[expect(
         clippy::disallowed_methods,
         reason = "one scan; its caller gets a panic as an error"
     )]
     let found = tokio::task::spawn_blocking(move || {
         let _turn = turn;
-        run(&is_cancelled)
+        run(&state.is_cancelled)
     });
     let found = found
         .await

@@ -1,6 +1,6 @@
 //! Answers queries about readings.
 //!
-//! Invariant: a query that reads more than [`SHORT_ROWS_MAX`] rows becomes a long scan.
+//! Invariant: a query reads more than [`SHORT_ROWS_MAX`] rows only with the caller's permission.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -9,19 +9,21 @@ use crate::StoreError;
 use crate::disk::engine::shared::{Background, Shared, Version};
 use crate::disk::meters::answer::Begun;
 use crate::disk::meters::page::THREADS_MAX;
-use crate::usage::Scan;
+use crate::usage::{MayContinue, Scan};
 use crate::util::threads::PROCESSORS;
 use headcount_model::Metered;
 
 /// The most rows that a query reads without queuing as a long scan: up to a quarter of a second.
-const SHORT_ROWS_MAX: u64 = 2_000_000;
+/// Tests reach both paths.
+const SHORT_ROWS_MAX: u64 = if cfg!(test) { 4_000 } else { 2_000_000 };
 
 impl Shared {
-    /// Answers a query that reads few rows; otherwise returns a long scan for the caller to run.
+    /// Answers a query that reads few rows or may continue; otherwise returns a long scan.
     pub(super) fn answer(
         self: Arc<Self>,
         mut begun: Begun,
         version: Arc<Version>,
+        may_continue: &MayContinue,
     ) -> Result<Scan<Metered>, StoreError> {
         version
             .frozen
@@ -35,8 +37,9 @@ impl Shared {
         } else {
             0
         };
+        let gives_up = |rows| rows > SHORT_ROWS_MAX && !may_continue();
         if !(has_threads && begun.is_large())
-            && let Some(found) = begun.finish(&version.runs, &|rows| rows > SHORT_ROWS_MAX)?
+            && let Some(found) = begun.finish(&version.runs, &gives_up)?
         {
             return Ok(Scan::Done(found));
         }

@@ -30,7 +30,7 @@ use crate::disk::run::lookup::{AskedTenant, Lookups};
 use crate::disk::run::merge_iter::{MergeIter, Source};
 use crate::disk::scan::plan::Sizes;
 use crate::state::tenants::{TenantsCopy, add_up, take_off};
-use crate::usage::{Scan, UsageOf};
+use crate::usage::{MayContinue, Scan, UsageOf};
 use crate::{
     AllCounts, CommittedState, Key, PendingRead, Snapshot, StoreError, StoreReader, StoreShape,
     StoreStats, StoredPosition, TenantCounts, TenantNumber,
@@ -196,6 +196,15 @@ impl StoreReader for DiskReader {
         committed: &RwLockReadGuard<'_, CommittedState>,
         question: &MeterQuestion,
     ) -> PendingRead<Scan<Metered>> {
+        self.meters_continuing(committed, question, Arc::new(|| false))
+    }
+
+    fn meters_continuing(
+        &self,
+        committed: &RwLockReadGuard<'_, CommittedState>,
+        question: &MeterQuestion,
+        may_continue: MayContinue,
+    ) -> PendingRead<Scan<Metered>> {
         let (shared, version) = (Arc::clone(&self.shared), self.shared.version());
         match committed.reading_ids() {
             0 => return PendingRead::Known(Scan::Done(Metered::default())),
@@ -205,7 +214,7 @@ impl StoreReader for DiskReader {
         let erased = Arc::clone(committed.erased());
         let mut begun = Begun::new(question.clone(), erased, committed.reading_ids());
         begun.add(&version.memtable.read().meters);
-        self.read(true, move |_| shared.answer(begun, version))
+        self.read(true, move |_| shared.answer(begun, version, &may_continue))
     }
 
     fn read_position<T: Send + 'static>(

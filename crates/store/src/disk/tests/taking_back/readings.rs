@@ -792,6 +792,24 @@ fn a_rollup_is_built_by_the_second_read_serves_later_ends_and_goes_with_its_run(
 }
 
 #[test]
+fn a_long_read_starts_again_only_if_it_may_not_continue() {
+    let mut store = open(&SimFiles::new());
+    Known::default().commit(&mut store, &[(1, 0..6_000, reading(0, &[("a", 7)]))]);
+    let question = MeterQuestion::from(PageOf {
+        aggregate: Aggregate::Latest,
+        ..total_between(0, 2 * QUARTER_MS)
+    });
+    let reader = store.reader();
+    let [restarted, continued] = [false, true].map(|may| {
+        let begun = reader.meters_continuing(&reader.committed(), &question, Arc::new(move || may));
+        let scan = begun.finish().expect("read");
+        assert_eq!(matches!(scan, crate::usage::Scan::Done(_)), may);
+        scan.finish().expect("read")
+    });
+    assert_eq!(restarted, continued);
+}
+
+#[test]
 fn a_wrong_shape_line_or_summary_is_found() {
     let (version, mut buffer) = (version(reading(0, &[("a", 7)]).as_ref()), Vec::new());
     let line = ChunkRow::new(hash(0), "0", &version, &mut buffer);
