@@ -236,10 +236,12 @@ fn crates_know_what_the_architecture_says() {
         | ["benchmarks", name @ "placement", "Cargo.toml"] =
             path.split('/').collect::<Vec<_>>()[..]
         {
-            assert!(
-                text.contains("\n[lints]\nworkspace = true\n"),
-                "{path} has its own lints"
-            );
+            // The one crate that may have an `unsafe` call must still mark that call.
+            let lints = match name {
+                "allocator" => "\nunsafe_code = \"deny\"\n",
+                _ => "\n[lints]\nworkspace = true\n",
+            };
+            assert!(text.contains(lints), "{path} has its own lints");
             let (_, rest) = text.split_once("\n[dependencies]\n").expect("dependencies");
             let ours = rest.split("\n[").next().unwrap_or_default().lines();
             let ours =

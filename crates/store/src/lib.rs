@@ -450,8 +450,8 @@ pub trait StoreReader: Clone + Send + Sync + 'static {
         PendingRead::Known(Scan::Done(Metered::default()))
     }
 
-    /// Like [`meters`](Self::meters), but a read that turns out to be long continues while the caller
-    /// allows it. Only otherwise is it returned as a long scan, which starts again.
+    /// Like [`meters`](Self::meters), but a read that turns out to be long continues while the
+    /// caller allows it. Only otherwise is it returned as a long scan, which starts again.
     fn meters_continuing(
         &self,
         committed: &RwLockReadGuard<'_, CommittedState>,

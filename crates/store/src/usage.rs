@@ -28,7 +28,8 @@ pub struct UsageOf {
 pub type RunScan<T = Vec<Usage>> =
     Box<dyn FnOnce(&AtomicBool) -> Result<Option<T>, StoreError> + Send>;
 
-/// Is asked repeatedly once a read has turned out to be long, and tells whether the read may continue.
+/// Is asked repeatedly once a read has turned out to be long, and tells whether the read may
+/// continue.
 pub type MayContinue = Arc<dyn Fn() -> bool + Send + Sync>;
 
 /// A result, by default the usage of each tenant in order, or the scan that computes it.

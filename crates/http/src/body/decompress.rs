@@ -94,7 +94,6 @@ fn read(
 #[cfg(test)]
 mod tests {
     use std::io::Write;
-    use std::time::Duration;
 
     use axum::body::Body;
     use axum::http::StatusCode;

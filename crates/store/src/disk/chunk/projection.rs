@@ -93,14 +93,16 @@ impl Projection {
         self.times_ms.len()
     }
 
-    /// Whether a query can use the row's amount. A summary that lacks a wanted dimension is useless.
+    /// Whether a query can use the row's amount. A summary that lacks a wanted dimension is
+    /// useless.
     #[inline]
     fn has_value(&self, at: usize) -> bool {
         let is_dropped = |dimension: &Dimension| dimension.is_dropped(at);
         self.matches[at] && (self.kind != Kind::Summary || !self.dimensions.iter().any(is_dropped))
     }
 
-    /// What a row adds to a sum; 0 if no field is wanted. A summary's sums have their signs already.
+    /// What a row adds to a sum; 0 if no field is wanted. A summary's sums have their signs
+    /// already.
     #[inline]
     pub(crate) fn signed_value(&self, at: usize) -> Decimal {
         let value = self.values.get(at).copied().unwrap_or_default();

@@ -156,7 +156,8 @@ pub(super) fn collect(
                 batch.add(values.text(row.at), cell);
             }
         }
-        // Without groups, each occurrence is a member, so nothing need be hashed to see an overflow.
+        // Without groups, each occurrence is a member, so nothing need be hashed to see an
+        // overflow.
         if cells.groups.is_empty() && batch.table.len() > members_max {
             return Err(Stop::Overflow);
         }

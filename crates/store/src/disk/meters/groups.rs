@@ -71,8 +71,8 @@ impl Groups {
         self.key = key;
     }
 
-    /// Adds to groups whose keys ascend from `after`, but not to the tenant's buckets. Takes only as
-    /// many addends as can matter.
+    /// Adds to groups whose keys ascend from `after`, but not to the tenant's buckets. Takes only
+    /// as many addends as can matter.
     pub(super) fn add_ascending<'t>(&mut self, addends: impl Iterator<Item = (&'t str, Addend)>) {
         for (key, addend) in addends.take(self.groups_max + 1) {
             self.add_to_group(key, &addend);

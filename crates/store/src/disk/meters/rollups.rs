@@ -133,7 +133,8 @@ impl<'r> Planner<'r> {
         })
     }
 
-    /// Records that the tenant was read to the end. A read that stopped early is no reason to build.
+    /// Records that the tenant was read to the end. A read that stopped early is no reason to
+    /// build.
     pub(super) fn finish(&self, plan: Plan) {
         for key in plan.missed {
             self.cache.note_scan(key);

@@ -111,7 +111,8 @@ impl<'r> Scanner<'r> {
         self.runs.iter_mut().try_for_each(|run| pass.read_run(run))
     }
 
-    /// Like a scan of the whole period, but skips the `covered` times of the runs with these numbers.
+    /// Like a scan of the whole period, but skips the `covered` times of the runs with these
+    /// numbers.
     pub(super) fn scan_except(
         &mut self,
         tenant: &TenantName,

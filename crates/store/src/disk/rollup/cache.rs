@@ -1,7 +1,7 @@
 //! The cached rollups of a store, and the record of the scans that a rollup would have saved.
 //!
-//! Invariant: the entries stay within the cache's limit, and belong to current runs. A rollup that a
-//! read is using is not evicted, so it still counts against the limit.
+//! Invariant: the entries stay within the cache's limit, and belong to current runs. A rollup that
+//! a read is using is not evicted, so it still counts against the limit.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -70,8 +70,8 @@ impl Entries {
         self.gauge.set(self.bytes as f64);
     }
 
-    /// Evicts the least recently used entries to free `needed` bytes, and up to `spare` more so that
-    /// evictions are rare. Evicts nothing if `needed` bytes cannot be freed.
+    /// Evicts the least recently used entries to free `needed` bytes, and up to `spare` more so
+    /// that evictions are rare. Evicts nothing if `needed` bytes cannot be freed.
     fn evict(&mut self, needed: usize, spare: usize) {
         let idle = self.map.values().filter(|(known, _)| !known.is_in_use());
         let mut idle: Vec<_> = idle.map(|(known, used)| (*used, known.bytes())).collect();
@@ -174,7 +174,8 @@ impl RollupCache {
         self.building.try_lock()
     }
 
-    /// Caches and returns a rollup. If `built` is `None` or does not fit, postpones the next attempt.
+    /// Caches and returns a rollup. If `built` is `None` or does not fit, postpones the next
+    /// attempt.
     pub(crate) fn insert(&self, key: &Key, built: Option<Rollup>) -> Option<Arc<Rollup>> {
         let mut entries = self.entries.lock();
         let mut insert = |known| entries.insert(key.clone(), known, self.bytes_max);
