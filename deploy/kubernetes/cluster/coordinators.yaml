@@ -76,8 +76,8 @@ spec:
             timeoutSeconds: 2
           # docs/kubernetes.md derives the memory.
           resources:
-            requests: {cpu: 500m, memory: 768Mi}
-            limits: {memory: 768Mi}
+            requests: {cpu: 500m, memory: 1024Mi}
+            limits: {memory: 1024Mi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
