@@ -50,10 +50,16 @@ fn length(bytes: &[u8], count: usize) -> Option<usize> {
     for _ in 0..count {
         // Zigzag keeps the sign in bit 0, and inverts the other bits of a negative number.
         let first = *bytes.get(at)?;
-        at = after_varint(at)?;
-        if (first ^ first >> 1) & 1 == 1 {
-            at = after_varint(at)?;
-        }
+        let has_fraction = u64::from((first ^ first >> 1) & 1);
+        // Most amounts end within eight bytes. Finding the end by a mask spares a mispredicted
+        // branch for each varint.
+        let word = bytes[at..].first_chunk().copied().map(u64::from_le_bytes);
+        let ends = word.map_or(0, |word| !word & 0x8080_8080_8080_8080);
+        at = match ends & ends.wrapping_sub(has_fraction) {
+            0 if has_fraction == 1 => after_varint(after_varint(at)?)?,
+            0 => after_varint(at)?,
+            ends => at + 1 + ends.trailing_zeros() as usize / 8,
+        };
     }
     Some(at)
 }

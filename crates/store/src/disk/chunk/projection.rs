@@ -4,6 +4,8 @@
 //!
 //! The filter is tested first, once per dictionary entry, and only matching rows get their amounts.
 
+use std::ops::Range;
+
 use hashbrown::HashSet;
 
 use super::codec::{Columns, Decoder, FixedColumns, decode_dimension, is_legacy};
@@ -11,7 +13,7 @@ use super::dimensions::{Column, Schema};
 use super::numbers::take_bytes;
 use super::summary::{Field, Stretch};
 use super::texts::Texts;
-use super::{Chunk, Kind, amounts, meters_of, names_of, wide};
+use super::{Chunk, Kind, Slot, amounts, meters_of, names_of, wide};
 use crate::util::bytes::Cursor;
 use headcount_model::{Decimal, EntryHasher, texts_in};
 
@@ -158,12 +160,21 @@ impl Wanted<'_> {
 
     /// Projects a chunk in memory.
     pub(crate) fn project(&self, chunk: &Chunk, kind: Kind) -> Projection {
-        let (slots, indexes) = (chunk.slots.iter(), self.indexes(chunk.shapes(), kind));
+        self.project_part(chunk, 0..chunk.len(), kind)
+    }
+
+    /// Projects some rows of a chunk in memory.
+    pub(crate) fn project_part(&self, chunk: &Chunk, part: Range<usize>, kind: Kind) -> Projection {
+        let (first, part) = (part.start, &chunk.slots[part]);
+        let (slots, indexes) = (part.iter(), self.indexes(chunk.shapes(), kind));
         let has_meter = slots
             .clone()
             .map(|slot| indexes[slot.shape as usize].is_some());
         let has_meter: Vec<_> = has_meter.collect();
-        let dimensions = self.names.iter().map(|name| dimension_of(chunk, name));
+        let dimensions = self
+            .names
+            .iter()
+            .map(|name| dimension_of(chunk, part, name));
         let dimensions: Vec<_> = dimensions.collect();
         let mut rows = Projection {
             kind,
@@ -177,8 +188,8 @@ impl Wanted<'_> {
         };
         let mut hasher = self.hashes_rows(kind).then(EntryHasher::default);
         let value = |at: usize| {
-            let index = indexes[chunk.slots[at].shape as usize].filter(|_| rows.has_value(at))?;
-            let row = chunk.row(at);
+            let index = indexes[part[at].shape as usize].filter(|_| rows.has_value(at))?;
+            let row = chunk.row(first + at);
             let value = amounts::nth(row.amounts, index);
             Some(hasher.as_mut().map_or(value, |hasher| {
                 let dimensions = names_of(row.shape).zip(texts_in(row.texts));
@@ -223,11 +234,11 @@ impl Wanted<'_> {
     }
 }
 
-fn dimension_of(chunk: &Chunk, name: &str) -> Dimension {
+fn dimension_of(chunk: &Chunk, part: &[Slot], name: &str) -> Dimension {
     let position = |shape| names_of(shape).position(|other| other == name);
     let positions = Vec::from_iter(chunk.shapes().map(position));
-    let (mut column, mut texts) = (Column::with_capacity(chunk.len()), Texts::default());
-    for slot in &chunk.slots {
+    let (mut column, mut texts) = (Column::with_capacity(part.len()), Texts::default());
+    for slot in part {
         if let Some(position) = positions[slot.shape as usize] {
             column.push(
                 texts_in(&chunk.texts[wide(&slot.texts)])
@@ -238,8 +249,7 @@ fn dimension_of(chunk: &Chunk, name: &str) -> Dimension {
     }
     column.dictionary.iter().for_each(|text| texts.push(text));
     let codes = column.codes.into_iter().map(|code| code as usize).collect();
-    let is_present = chunk
-        .slots
+    let is_present = part
         .iter()
         .map(|slot| positions[slot.shape as usize].is_some());
     Dimension::new(texts, codes, is_present)

@@ -104,7 +104,7 @@ fn add_rollups(asked: &PageOf, plan: &Plan, after: Option<&GroupKey>, groups: &m
         let after = after.and_then(|key| key.first()).map(String::as_bytes);
         let entries = rollup::merged(&plan.rollups, after);
         let text = |key| str::from_utf8(key).unwrap_or_default();
-        groups.add_ascending(entries.map(|(key, totals)| (text(key), addend(totals))));
+        groups.start_with(entries.map(|(key, totals)| (text(key), addend(totals))));
     }
 }
 

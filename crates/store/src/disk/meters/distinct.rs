@@ -2,92 +2,57 @@
 //!
 //! Invariant: the set exceeds its limit by at most one batch, and the scan stops there.
 //!
-//! Most values repeat, so a batch removes duplicates by dictionary code and by text before
-//! anything is hashed or sorted.
+//! Most values repeat. A value is hashed about once per chunk, and a batch removes duplicates
+//! before anything is sorted. Comparing texts instead of hashes would cost a second cache miss for
+//! each row.
 
-use std::hash::BuildHasher;
-use std::ops::Range;
 use std::sync::Arc;
 
-use hashbrown::hash_table::Entry;
-use hashbrown::{DefaultHashBuilder, HashTable};
+use hashbrown::HashSet;
 
 use super::query::{Query, Row};
 use super::rollups::{self, Plan};
 use super::scanner::{Access, Scanner, Visit};
 use super::work::Stop;
-use crate::disk::chunk::projection::Projection;
+use crate::disk::chunk::projection::{Dimension, Projection};
 use crate::disk::rollup::{self, KeyKind, Rollup};
 use headcount_model::{Fit, GroupKey, ItemHash, Member, TenantCells, TenantName};
 
 /// The most values of a batch: with one more chunk, they fit a table of 2^17 slots.
 const BATCH_VALUES_MAX: usize = 110_000;
-/// The bytes of texts that a batch may have for each of these.
-const VALUE_BYTES: usize = 40;
 /// The memory for each of these values while the lines without a cached rollup are rolled up.
 const ROLLED_UP_BYTES: usize = 128;
 
-/// A value in a bucket and a group. Its text is a range of the batch's texts.
-struct Occurrence {
-    text: Range<u32>,
-    cell: (u16, Option<u16>),
-}
+/// A bucket, and perhaps a group of the page.
+type Place = (u16, Option<u16>);
 
-impl Occurrence {
-    #[inline]
-    fn key<'t>(&self, texts: &'t str) -> (&'t str, (u16, Option<u16>)) {
-        (
-            &texts[self.text.start as usize..self.text.end as usize],
-            self.cell,
-        )
-    }
-}
-
-/// The different occurrences that are not in the set yet.
+/// The different occurrences of values that are not in the set yet.
 #[derive(Default)]
-struct Batch {
-    texts: String,
-    table: HashTable<Occurrence>,
-    hasher: DefaultHashBuilder,
-}
+struct Batch(HashSet<(ItemHash, Place)>);
 
 impl Batch {
-    #[inline]
-    fn add(&mut self, text: &str, cell: (u16, Option<u16>)) {
-        if text.is_empty() {
-            return;
-        }
-        let Self {
-            texts,
-            table,
-            hasher,
-        } = self;
-        let is_same = |known: &Occurrence| known.key(texts) == (text, cell);
-        let rehash = |known: &Occurrence| hasher.hash_one(known.key(texts));
-        if let Entry::Vacant(slot) = table.entry(hasher.hash_one((text, cell)), is_same, rehash) {
-            let start = texts.len() as u32;
-            texts.push_str(text);
-            slot.insert(Occurrence {
-                text: start..texts.len() as u32,
-                cell,
-            });
-        }
-    }
-
-    fn is_full(&self, members_max: usize) -> bool {
-        self.table.len().max(self.texts.len() / VALUE_BYTES) > members_max.min(BATCH_VALUES_MAX)
+    /// Adds the values of some rows of a chunk.
+    fn add(&mut self, values: &Dimension, rows: impl Iterator<Item = (usize, Place)>) {
+        let mut last_places = vec![None; values.texts.len()];
+        let new: Vec<_> = rows
+            .filter(|(at, place)| last_places[values.codes[*at]].replace(*place) != Some(*place))
+            .map(|(at, place)| (values.text(at), place))
+            .filter(|(text, _)| !text.is_empty())
+            .collect();
+        let hashes = ItemHash::of_ids(new.iter().map(|(text, _)| *text));
+        self.0.extend(
+            hashes
+                .iter()
+                .zip(new)
+                .map(|(hash, (_, place))| (*hash, place)),
+        );
     }
 
     fn take_members(&mut self) -> Vec<Member> {
-        let hashes = ItemHash::of_ids(self.table.iter().map(|known| known.key(&self.texts).0));
-        let members = self.table.iter().zip(hashes).map(|(known, hash)| {
-            let (bucket, group) = known.cell;
+        let member = |(hash, (bucket, group)): (_, Place)| {
             Member::new(hash, bucket.into(), group.map(usize::from))
-        });
-        let members = members.collect();
-        self.table.clear();
-        self.texts.clear();
-        members
+        };
+        self.0.drain().map(member).collect()
     }
 }
 
@@ -147,21 +112,11 @@ pub(super) fn collect(
         }
     }
     let scanned = scanner.scan_live(tenant, Access::Lines, &mut |lines, rows| {
-        let values = &lines.dimensions[counted];
-        // For each dictionary code, the cell in which the value was last added.
-        let mut added = vec![None; values.texts.len()];
-        for (row, group) in rows.iter().zip(groups_of(query, lines, &rows, cells)) {
-            let cell = (row.bucket as u16, group.map(|index| index as u16));
-            if added[values.codes[row.at]].replace(cell) != Some(cell) {
-                batch.add(values.text(row.at), cell);
-            }
-        }
-        // Without groups, each occurrence is a member, so nothing need be hashed to see an
-        // overflow.
-        if cells.groups.is_empty() && batch.table.len() > members_max {
-            return Err(Stop::Overflow);
-        }
-        if batch.is_full(members_max) {
+        let grouped = rows.iter().zip(groups_of(query, lines, &rows, cells));
+        let placed = grouped
+            .map(|(row, group)| (row.at, (row.bucket as u16, group.map(|index| index as u16))));
+        batch.add(&lines.dimensions[counted], placed);
+        if batch.0.len() > members_max.min(BATCH_VALUES_MAX) {
             fit = fit.min(cells.add_values(&batch.take_members(), members_max));
         }
         (fit > Fit::Nothing).then_some(()).ok_or(Stop::Overflow)

@@ -74,6 +74,7 @@ impl Scanner<'_> {
     ) -> Result<(), Stop> {
         let mut window = self.query.times_ms.clone();
         while !window.is_empty() {
+            let mut next_end = window.end;
             let negatives = self.collect_negatives(tenant, &mut window)?;
             let access = |stretch: Stretch, maxima: &[Decimal]| {
                 let mut cancelled = negatives.within(stretch.first_ms..=stretch.last_ms);
@@ -94,12 +95,12 @@ impl Scanner<'_> {
                     }
                     visit(lines, rows)
                 })?;
+                // A window up to the period's end would read all later summaries each time.
+                next_end = window
+                    .end
+                    .saturating_add((window.end - window.start).saturating_mul(2));
             }
-            // A window that reached to the period's end would read all later summaries each time.
-            let end = window
-                .end
-                .saturating_add((window.end - window.start).saturating_mul(2));
-            window = window.end..end.min(self.query.times_ms.end);
+            window = window.end..next_end.max(window.end + 1).min(self.query.times_ms.end);
         }
         Ok(())
     }

@@ -4,7 +4,8 @@
 //! [`Scanner::scan_except`] with the plan's ranges.
 //!
 //! Building costs more than a scan, so a rollup is built when its lines are read a second time. The
-//! exception is a query by a dimension with few values, whose scan does the same work.
+//! exception is a query for groups whose scan would do the same work, because the dimension has few
+//! values or the page is large.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -22,6 +23,8 @@ use headcount_model::{Aggregate, ItemHash, PageOf, QUARTER_SECONDS, TenantName};
 const BLOCKS_MIN: u64 = if cfg!(test) { 0 } else { 1 };
 /// The memory for a rollup that a first read builds: a few hundred values.
 const SMALL_BYTES_MAX: usize = 32 << 10;
+/// Collecting this many groups by a scan costs about as much as building their rollups.
+const LARGE_PAGE_GROUPS: usize = 5_000;
 
 /// The query whose lines make the rollups for `asked`; `None` if rollups cannot answer `asked`.
 pub(super) fn source_query(asked: &PageOf) -> Option<PageOf> {
@@ -71,6 +74,8 @@ pub(super) struct Planner<'r> {
     kind: KeyKind,
     /// Whether the query adds up every value of the dimension anyway.
     reads_all_groups: bool,
+    /// Whether the query asks for a large page of one tenant, as a ranking does.
+    is_large_page: bool,
 }
 
 impl<'r> Planner<'r> {
@@ -83,6 +88,7 @@ impl<'r> Planner<'r> {
                 .as_ref()
                 .map_or(KeyKind::Text, |_| KeyKind::Hash),
             reads_all_groups: !asked.by.is_empty() && asked.filter.is_empty(),
+            is_large_page: matches!(asked.limits(), (1, LARGE_PAGE_GROUPS..)),
         }
     }
 
@@ -121,7 +127,9 @@ impl<'r> Planner<'r> {
     ) -> Result<Option<Arc<Rollup>>, Stop> {
         let (cache, source) = (self.cache, &mut self.source);
         let scan = |visit: Visit<'_>| source.scan_run(run, tenant, &key.times_ms, visit);
-        Ok(match cache.get(key) {
+        let if_unknown =
+            (self.reads_all_groups && self.is_large_page).then_some(Known::DueAfter(0));
+        Ok(match cache.get(key).or(if_unknown) {
             Some(Known::Built(rollup)) => Some(rollup),
             Some(Known::DueAfter(0)) => match cache.build_permit() {
                 Some(_permit) => cache.insert(key, build(key.kind, cache.bytes_max, scan)?),

@@ -243,8 +243,17 @@ impl Pass<'_> {
         let Some(summary) = summary else {
             return self.read_chunk(lines, period);
         };
-        if lines.time_ms(0) >= period.end || lines.time_ms(lines.len() - 1) < period.start {
+        let [first, end] = [period.start, period.end]
+            .map(|time_ms| lines.partition_point(Kind::Line, |key| key.time_ms < time_ms));
+        if first >= end {
             return Ok(());
+        } else if end - first < lines.len() {
+            // Late readings make chunks overlap, so each window of a read may cut every chunk.
+            let part = self
+                .query
+                .wanted
+                .project_part(lines, first..end, Kind::Line);
+            return self.visit_rows(&part, self.query.rows_within(&part, period));
         }
         let unsummed = self.read_summaries(&self.query.wanted.project(summary, Kind::Summary))?;
         unsummed

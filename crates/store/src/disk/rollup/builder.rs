@@ -1,6 +1,6 @@
 //! Builds a rollup from lines in any order.
 //!
-//! Invariant: [`Builder::memory_bytes`] includes what finishing needs, except for the rollup.
+//! Invariant: [`Builder::memory_bytes`] includes what finishing needs, also the rollup itself.
 
 use std::hash::BuildHasher;
 
@@ -11,8 +11,8 @@ use super::{KeyKind, Rollup, Totals, sort_key};
 use crate::disk::chunk::texts::Texts;
 use headcount_model::ItemHash;
 
-/// The memory of a value besides its text: its totals, its offset, and its slot in the hash table
-/// or in the sorted order.
+/// The memory of a value besides its text: its totals, its offset, its entry in the rollup, and its
+/// slot in the hash table or in the sorted order.
 const VALUE_BYTES: usize = size_of::<Totals>() + 56;
 
 /// Totals by text, in order of first appearance.
@@ -26,7 +26,7 @@ pub(crate) struct Builder {
 
 impl Builder {
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.texts.bytes() + self.totals.len() * VALUE_BYTES
+        2 * self.texts.bytes() + self.totals.len() * VALUE_BYTES
     }
 
     /// The index of a text, for [`Self::add`].

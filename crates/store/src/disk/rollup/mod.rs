@@ -123,12 +123,17 @@ impl Rollup {
     }
 }
 
-/// A key behind its first 16 bytes as a number, which decides most comparisons without `memcmp`.
+/// Splits a key into its first 16 bytes as a number and the rest, so that most comparisons need no
+/// `memcmp`. Padding with zeros keeps the order: texts have no zero byte, and hashes one length.
 #[inline]
-fn sort_key(key: &[u8]) -> (u128, &[u8]) {
-    let (mut head, bytes) = ([0; 16], key.len().min(16));
-    head[..bytes].copy_from_slice(&key[..bytes]);
-    (u128::from_be_bytes(head), key)
+fn sort_key(key: &[u8]) -> (u128, Option<&[u8]>) {
+    if let Some((head, rest)) = key.split_first_chunk() {
+        return (u128::from_be_bytes(*head), Some(rest));
+    }
+    let head = key
+        .iter()
+        .fold(0, |head, byte| head << 8 | u128::from(*byte));
+    (head.unbounded_shl(u128::BITS - 8 * key.len() as u32), None)
 }
 
 /// The entries of the sum of `rollups` whose keys are above `after`, ascending.
@@ -154,7 +159,9 @@ pub(crate) fn merged<'r, R: AsRef<Rollup>>(
         });
     let mut heap: BinaryHeap<_> = first.collect();
     let entries = std::iter::from_fn(move || {
-        let (&Reverse((least, ..)), mut totals) = (heap.peek()?, Totals::default());
+        let (&Reverse((least, source, at)), mut totals) = (heap.peek()?, Totals::default());
+        let rollup = rollups[source].as_ref();
+        let key = rollup.key(rollup.slots[at]);
         while let Some(mut top) = heap.peek_mut().filter(|top| top.0.0 == least) {
             let Reverse((_, source, at)) = *top;
             let rollup = rollups[source].as_ref();
@@ -164,7 +171,46 @@ pub(crate) fn merged<'r, R: AsRef<Rollup>>(
                 None => _ = PeekMut::pop(top),
             }
         }
-        Some((least.1, totals))
+        Some((key, totals))
     });
     entries.filter(|(_, totals)| !totals.is_zero())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::sync::Arc;
+
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::builder::Builder;
+    use super::*;
+
+    /// Texts that differ around the end of a sort key's number.
+    const TEXT: &str = "(0123456789abcd)?[aé]{0,3}";
+
+    proptest! {
+        #[test]
+        fn merged_rollups_equal_the_sum_of_their_lines(
+            runs in vec(vec((TEXT, -1..2_i64, -2..3_i64), 0..30), 0..4),
+            after in proptest::option::of(TEXT),
+        ) {
+            let (mut expected, mut rollups) = (BTreeMap::<_, Totals>::new(), Vec::new());
+            for lines in &runs {
+                let mut builder = Builder::default();
+                for (text, count, sum) in lines {
+                    let added = Totals { count: *count, sum: (*sum).into() };
+                    let index = builder.index_of(text);
+                    builder.add(index, added);
+                    let totals = expected.entry(text.as_bytes()).or_default();
+                    *totals = *totals + added;
+                }
+                rollups.push(Arc::new(builder.finish(KeyKind::Text)));
+            }
+            let after = after.as_deref().map(str::as_bytes);
+            expected.retain(|key, totals| Some(*key) > after && *totals != Totals::default());
+            prop_assert!(merged(&rollups, after).eq(expected));
+        }
+    }
 }

@@ -13,6 +13,7 @@ use crate::disk::chunk::codec::Encoder;
 use crate::disk::chunk::summary::Summary;
 use crate::disk::chunk::{Chunk, ChunkRow, Kind};
 use crate::disk::is_ledger_right;
+use crate::disk::meters::answer::Begun;
 use crate::disk::run::chunk_rows::{Bounds, StoredChunk};
 use crate::disk::run::filters::RunFilter;
 use crate::disk::run::section::shape_key;
@@ -807,6 +808,29 @@ fn a_long_read_starts_again_only_if_it_may_not_continue() {
         scan.finish().expect("read")
     });
     assert_eq!(restarted, continued);
+}
+
+/// Such a read works in many windows of time, each of which cuts every chunk of the memtable.
+#[test]
+fn corrections_out_of_time_order_are_not_read_again_for_each_window() {
+    let options = DiskOptions {
+        memory_bytes_max: 16 << 20,
+        ..sample::options()
+    };
+    let (mut store, mut known) = (open_with(&SimFiles::new(), options), Known::default());
+    for revision in 0..2 {
+        known.commit(&mut store, &many(1, 0..2_048, revision));
+    }
+    let asked = PageOf {
+        aggregate: Aggregate::Max,
+        ..total_between(0, 9 * QUARTER_MS)
+    };
+    known.check_twice(&[store.reader()], &asked);
+    let mut begun = Begun::new(asked.into(), Arc::default(), 0);
+    begun.add(&store.shared.version().memtable.read().meters);
+    let lines = 3 * 2_048;
+    let found = begun.finish(&[], &|rows| rows > 6 * lines).expect("read");
+    assert_eq!(found.map(|found| found.page.tenants.len()), Some(1));
 }
 
 #[test]
