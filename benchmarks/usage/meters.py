@@ -12,6 +12,7 @@ import json
 import os
 import shutil
 import signal
+import statistics
 import subprocess
 import threading
 import time
@@ -35,6 +36,9 @@ LINE = (
     '{"id":"' + 32 * "x" + '","tenant":"t######","time":##########,"values":{"input_tokens":###,"cost":"0.####"},'
     '"dimensions":{"model":"model-#","region":"region-#","user":"user-#####"}}\n'
 )
+# The questions that Headcount answers from cached rollups when they are repeated.
+CACHED = "user", "users", "top", "models"
+RESTARTS = 3
 # The results in units of 0.0001, by question.
 Answers = dict[str, list[int]]
 
@@ -86,6 +90,7 @@ def answers(events: Events) -> Answers:
         "max": [int(cost[tenants == 0].max())],
         "user": [int(cost[(tenants == 0) & (user == a_user(events))].sum())],
         "users": [10_000 * len(np.unique(user[tenants == 0]))],
+        "top": sorted(np.bincount(user[tenants == 0], cost[tenants == 0]).astype(int).tolist(), reverse=True)[:10],
     }
 
 
@@ -93,8 +98,8 @@ def units(amounts: Iterator[str]) -> list[int]:
     return [int(Decimal(it) * 10_000) for it in amounts]
 
 
-def ask_headcount(service: Headcount, month: int, events: Events) -> Figures:
-    start, expected = START + month * MONTH, answers(events)
+def questions(service: Headcount, month: int, events: Events) -> dict[str, Callable[[], list[int]]]:
+    start = START + month * MONTH
     period = f"from={start}&to={start + MONTH}"
 
     def total(period: str = period) -> list[int]:
@@ -111,7 +116,11 @@ def ask_headcount(service: Headcount, month: int, events: Events) -> Figures:
         tenants = service.read(f"/meters/cost?{period}&limit=10000&by=model")["tenants"]
         return units(group["total"] for tenant in tenants for group in tenant["groups"])
 
-    questions: dict[str, Callable[[], list[int]]] = {
+    def top() -> list[int]:
+        groups = service.read(f"/items/t000000/meters/cost?{period}&by=user&top=10")["groups"]
+        return units(group["total"] for group in groups)
+
+    return {
         "sum": total,
         "odd": partial(total, f"from={start + ODD[0]}&to={start + ODD[1]}"),
         "grouped": grouped,
@@ -120,8 +129,26 @@ def ask_headcount(service: Headcount, month: int, events: Events) -> Figures:
         "max": partial(total, f"{period}&measure=max"),
         "user": partial(total, f"{period}&where=user:user-{a_user(events):05}"),
         "users": partial(total, f"{period}&measure=distinct&of=user"),
+        "top": top,
     }
-    figures = {f"{name}_us": 1e6 * median(ask, expected[name]) for name, ask in questions.items()}
+
+
+def first_reads(program: str, month: int, events: Events) -> Figures:
+    """Each read follows a restart, so only the page cache helps it."""
+    expected = answers(events)
+
+    def timed(name: str) -> float:
+        with serve(program) as service:
+            ask = questions(service, month, events)[name]
+            service.settle()
+            return seconds(lambda: expect("the answer", ask(), expected[name]))
+
+    return {f"first_{name}_us": 1e6 * statistics.median(timed(name) for _ in range(RESTARTS)) for name in CACHED}
+
+
+def ask_headcount(service: Headcount, month: int, events: Events) -> Figures:
+    asks, expected = questions(service, month, events), answers(events)
+    figures = {f"{name}_us": 1e6 * median(ask, expected[name]) for name, ask in asks.items()}
     # They are new ids of the same tenant, in a month after the year.
     others = draw(MONTHS + 1, 2_000_000, 1)
     others.ids += 500_000_000
@@ -135,7 +162,7 @@ def ask_headcount(service: Headcount, month: int, events: Events) -> Figures:
     poster.start()
     try:
         time.sleep(0.5)
-        return figures | {"busy_us": 1e6 * median(total, expected["sum"])}
+        return figures | {"busy_us": 1e6 * median(asks["sum"], expected["sum"])}
     finally:
         done.set()
         poster.join()
@@ -162,7 +189,8 @@ def headcount(options: argparse.Namespace) -> Figures:
         figures = {"items_per_s": count / took, "disk_bytes_per_reading": files / count}
         figures["rss_bytes"] = service.memory_bytes("VmHWM")
         figures["exported_per_s"] = export_rate(options.program, service, options.months - 1, options.events)
-        return figures | ask_headcount(service, options.months - 1, events)
+        figures |= ask_headcount(service, options.months - 1, events)
+    return figures | first_reads(options.program, options.months - 1, events)
 
 
 def closings(options: argparse.Namespace) -> Figures:
@@ -201,12 +229,15 @@ def in_sql(run: Callable[[str], str], table: str, day: str, options: argparse.Na
         "max": "and tenant = 0",
         "user": f"and tenant = 0 and user_id = 'user-{a_user(events):05}'",
         "users": "and tenant = 0",
+        "top": "and tenant = 0 group by user_id order by 1 desc limit 10",
     }
 
     def ask(name: str) -> list[int]:
         return units(iter(run(f"select {measures.get(name, 'sum(cost)')} {last} {rests[name]}").split()))
 
-    return {f"{name}_us": 1e6 * median(partial(ask, name), expected[name]) for name in rests}
+    figures = {f"{name}_us": 1e6 * median(partial(ask, name), expected[name]) for name in rests}
+    # Neither database caches results, so each of its reads is a first read.
+    return figures | {f"first_{name}_us": figures[f"{name}_us"] for name in CACHED}
 
 
 def each_month(options: argparse.Namespace) -> Iterator[None]:
