@@ -14,6 +14,7 @@ mod partitions;
 mod read;
 mod repair;
 mod shutdown;
+pub mod spend;
 #[cfg(test)]
 mod tests;
 mod write;
@@ -273,7 +274,8 @@ impl Coordinator {
     /// [`WriteError`] distinguishes a rejection, after which none of the items is counted, from an
     /// unknown outcome.
     pub async fn write(&self, items: GroupedItems) -> Result<Receipt, WriteError> {
-        self.inner.writer.write(items).await
+        let writer = &self.inner.writer;
+        writer.write(items, writer.options.accept_timeout).await
     }
 
     /// How the items of the cluster are partitioned. A token names only these partitions.

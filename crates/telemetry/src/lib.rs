@@ -74,6 +74,10 @@ metrics! {
         "Posts admitted but not durable yet";
     POSTS_WAITING_BYTES: Gauge "headcount_posts_waiting_bytes" [],
         "Bytes of the posts admitted but not durable yet";
+    SPENDS: Counter "headcount_spends_total" ["outcome"],
+        "Valid spends by outcome: admitted, repeat, refused, id_used, or failed without a decision";
+    SPEND_SECONDS: Histogram "headcount_spend_duration_seconds" [],
+        "Seconds from the arrival of a valid spend to its outcome";
     READS: Counter "headcount_reads_total" ["consistency", "exact"],
         "Answers to reads";
     QUERIES_WAITING: Gauge "headcount_queries_waiting" [],

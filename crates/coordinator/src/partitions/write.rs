@@ -4,6 +4,7 @@
 //! items. The post is reported as rejected only if no partition can have counted any.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 
@@ -20,7 +21,24 @@ impl PartitionedCoordinator {
     /// # Errors
     /// [`WriteError`] distinguishes a rejection, after which none of the items is counted, from an
     /// unknown outcome.
-    pub async fn write(&self, mut items: GroupedItems) -> Result<Receipt, WriteError> {
+    pub fn write(&self, items: GroupedItems) -> impl Future<Output = Result<Receipt, WriteError>> {
+        let options = &self.part(Partition(0)).inner.writer.options;
+        self.write_within(items, options.accept_timeout)
+    }
+
+    /// Like [`Self::write`], but returns only when every partition's append has ended.
+    ///
+    /// # Errors
+    /// Any [`WriteError`] but `TimedOut`.
+    pub async fn write_without_timeout(&self, items: GroupedItems) -> Result<Receipt, WriteError> {
+        self.write_within(items, Duration::MAX).await
+    }
+
+    async fn write_within(
+        &self,
+        mut items: GroupedItems,
+        timeout: Duration,
+    ) -> Result<Receipt, WriteError> {
         if let Some(version) = version_to_agree(&items) {
             // Check the older format first, so that ids are not dropped merely because no agreement
             // is known yet. Agreements only advance.
@@ -34,7 +52,8 @@ impl PartitionedCoordinator {
             }
         }
         if !self.is_partitioned() || items.is_empty() {
-            return self.part(Partition(0)).write(items).await;
+            let writer = &self.part(Partition(0)).inner.writer;
+            return writer.write(items, timeout).await;
         }
         let permit = Arc::clone(&self.permits).try_acquire_owned();
         let permit = permit.map_err(|_| WriteError::Overloaded);
@@ -50,11 +69,9 @@ impl PartitionedCoordinator {
         let tickets = tickets.inspect_err(count_rejected)?;
         let written = parts.into_iter().zip(tickets);
         let written = written.map(async |((partition, items), ticket)| {
-            let part = self.part(partition);
-            (
-                partition,
-                part.inner.writer.write_admitted(items, Ok(ticket)).await,
-            )
+            let writer = &self.part(partition).inner.writer;
+            let written = writer.write_admitted(items, Ok(ticket), timeout);
+            (partition, written.await)
         });
         let epoch = self.part(Partition(0)).inner.writer.epoch;
         let receipt = combined(epoch, join_all(written).await);

@@ -9,6 +9,7 @@ pub(crate) mod batcher;
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use thiserror::Error;
@@ -222,7 +223,11 @@ impl Writer {
         futures_util::future::try_join_all(appended).await
     }
 
-    pub(crate) async fn write(&self, items: GroupedItems) -> Result<Receipt, WriteError> {
+    pub(crate) async fn write(
+        &self,
+        items: GroupedItems,
+        timeout: Duration,
+    ) -> Result<Receipt, WriteError> {
         if items.is_empty() {
             let epoch = self.epoch;
             let sequences = TokenEntries::new();
@@ -233,7 +238,7 @@ impl Writer {
             });
         }
         let admitted = self.admit(&items);
-        self.write_admitted(items, admitted).await
+        self.write_admitted(items, admitted, timeout).await
     }
 
     /// Admits or rejects `items`, which must not be empty.
@@ -247,6 +252,7 @@ impl Writer {
         &self,
         items: GroupedItems,
         admitted: Result<Ticket, WriteError>,
+        timeout: Duration,
     ) -> Result<Receipt, WriteError> {
         let epoch = self.epoch;
         let count = item_count(&items);
@@ -254,8 +260,7 @@ impl Writer {
             Ok(ticket) => {
                 // Pinned here because moving the future into the timeout would copy it twice.
                 let durable = pin!(self.enqueue(items, Arc::new(ticket)));
-                let limit = self.options.accept_timeout;
-                let durable = tokio::time::timeout(limit, durable).await;
+                let durable = tokio::time::timeout(timeout, durable).await;
                 durable.unwrap_or(Err(WriteError::TimedOut))
             }
             Err(error) => Err(error),

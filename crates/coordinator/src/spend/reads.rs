@@ -1,0 +1,124 @@
+//! Combines the totals that a turn needs into few reads. Does no I/O.
+//!
+//! Invariant: each total belongs to one read. Totals that differ only in the value of one
+//! dimension, such as the daily sums of many users, are the groups of a single read.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::limit::{LimitMeasure, Scope};
+use headcount_model::{
+    Aggregate, Cell, DISTINCT_PAIRS_MAX, Decimal, DistinctOf, PageOf, Period, Quarter, TenantCells,
+    TenantName, TenantSpan,
+};
+
+/// One read of a meter.
+pub(super) struct TotalsRead {
+    /// What the totals have in common.
+    shared: Scope,
+    /// The dimension in which the totals differ.
+    by: Option<String>,
+    /// The totals by their value of that dimension.
+    scopes: BTreeMap<String, Scope>,
+}
+
+/// The filters that allow a single value, and so can become groups. Grouped distinct counts may
+/// not fit into one page.
+fn single_values(scope: &Scope) -> impl Iterator<Item = (&String, &String)> {
+    let adds = !matches!(scope.measure, LimitMeasure::Distinct(_));
+    let single = scope
+        .filter
+        .iter()
+        .filter(move |(_, allowed)| adds && allowed.len() == 1);
+    single.filter_map(|(name, allowed)| Some((name, allowed.first()?)))
+}
+
+/// The reads for `scopes`, in the order in which they must run.
+pub(super) fn plan(scopes: &BTreeSet<Scope>) -> Vec<TotalsRead> {
+    let mut values = BTreeMap::<_, BTreeSet<_>>::new();
+    for (name, value) in scopes.iter().flat_map(single_values) {
+        values.entry(name).or_default().insert(value);
+    }
+    let mut reads = BTreeMap::<_, BTreeMap<_, _>>::new();
+    for scope in scopes {
+        let (by, value) = single_values(scope)
+            .max_by_key(|(name, _)| values[name].len())
+            .unzip();
+        let mut shared = scope.clone();
+        shared.filter.retain(|name, _| Some(name) != by);
+        let read = reads.entry((shared, by.cloned())).or_default();
+        read.insert(value.cloned().unwrap_or_default(), scope.clone());
+    }
+    let reads = reads
+        .into_iter()
+        .map(|((shared, by), scopes)| TotalsRead { shared, by, scopes });
+    let mut reads: Vec<_> = reads.collect();
+    // A distinct count comes before the occurrences of its values. In the other order, a void
+    // between the two reads would free a user's seat while the user still passes as known.
+    reads.sort_by_key(|read| read.aggregate() != Aggregate::Distinct);
+    reads
+}
+
+impl TotalsRead {
+    fn aggregate(&self) -> Aggregate {
+        match self.shared.measure {
+            LimitMeasure::Sum => Aggregate::Sum,
+            LimitMeasure::Count => Aggregate::Count,
+            LimitMeasure::Distinct(_) => Aggregate::Distinct,
+        }
+    }
+
+    /// The query; `None` if the period ends before it starts.
+    pub(super) fn page(&self, tenant: &TenantName) -> Option<PageOf> {
+        let Scope {
+            meter,
+            measure,
+            bounds_ms,
+            mut filter,
+        } = self.shared.clone();
+        filter.extend(
+            self.by
+                .clone()
+                .map(|by| (by, self.scopes.keys().cloned().collect())),
+        );
+        Some(PageOf {
+            tenants: vec![TenantSpan::One(tenant.clone())],
+            meter,
+            aggregate: self.aggregate(),
+            distinct: match measure {
+                LimitMeasure::Distinct(name) => Some(DistinctOf {
+                    name,
+                    members_max: DISTINCT_PAIRS_MAX,
+                }),
+                LimitMeasure::Sum | LimitMeasure::Count => None,
+            },
+            period: Period::new(bounds_ms.map(Quarter::of_ms).into())?,
+            instants_ms: bounds_ms.into(),
+            by: self.by.iter().cloned().collect(),
+            filter,
+            after: None,
+            limits: (1, self.scopes.len()),
+        })
+    }
+
+    /// The totals in the complete answer to the query. `found` is `None` without the meter.
+    pub(super) fn totals(
+        self,
+        found: Option<&TenantCells>,
+    ) -> impl Iterator<Item = (Scope, Decimal)> {
+        let (aggregate, is_grouped) = (self.aggregate(), self.by.is_some());
+        let cells = move |value: &String| -> Option<&[Cell]> {
+            let TenantCells {
+                buckets, groups, ..
+            } = found?;
+            if !is_grouped {
+                return Some(buckets);
+            }
+            let at = groups.binary_search_by_key(&Some(value), |(key, _)| key.first());
+            Some(&groups[at.ok()?].1)
+        };
+        self.scopes.into_iter().map(move |(value, scope)| {
+            let total = cells(&value).and_then(|cells| aggregate.value(cells));
+            (scope, total.unwrap_or_default())
+        })
+    }
+}

@@ -1,0 +1,351 @@
+//! Spends against a serial model, over a log that the tests can stall.
+//!
+//! Invariant: the model adds up all stored readings again for each spend, and knows no turns.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use proptest::collection::vec;
+use proptest::prelude::*;
+use tokio::time::sleep;
+
+use super::queues::WAITING_MAX;
+use super::*;
+use crate::{
+    AdmissionLimits, Coordinator, CoordinatorOptions, PartitionedCoordinator, Read, Receipt,
+    WriteError,
+};
+use headcount_log::{AppendError, Log};
+use headcount_model::{
+    Aggregate, BarrierEpochs, Batch, Decimal, Entropy, Epoch, GroupedItems, ItemHash, Labels,
+    MeterQuestion, Metered, NewItems, PageOf, Partition, Partitioning, TenantCells, TenantName,
+    Version,
+};
+use headcount_runtime::supervisor::Supervisor;
+
+const ACCEPT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The readings of one tenant, each with the one meter `m`.
+type Readings = BTreeMap<ItemHash, Version>;
+
+fn total(readings: &Readings, scope: &Scope) -> Decimal {
+    let text = |version: &Version, name| {
+        Labels::of(version.parts().labels)
+            .dimension(name)
+            .to_owned()
+    };
+    let selected = readings.values().filter(|version| {
+        let mut filters = scope.filter.iter();
+        (scope.bounds_ms[0]..scope.bounds_ms[1]).contains(&version.parts().time_ms)
+            && filters.all(|(name, allowed)| allowed.contains(&text(version, name)))
+    });
+    match &scope.measure {
+        LimitMeasure::Sum => (selected.filter_map(|version| version.parts().value("m")))
+            .fold(Decimal::ZERO, |sum, value| sum + value),
+        LimitMeasure::Count => (selected.count() as i64).into(),
+        LimitMeasure::Distinct(name) => {
+            let values: BTreeSet<_> = selected.map(|version| text(version, name)).collect();
+            (values.iter().filter(|value| !value.is_empty()).count() as i64).into()
+        }
+    }
+}
+
+fn decide_serially(readings: &mut Readings, spend: &Spend) -> Decision {
+    let mut after = readings.clone();
+    let stored = after
+        .entry(spend.hash)
+        .or_insert(spend.version.clone())
+        .clone();
+    let exceeds =
+        |Limit { scope, max }: &Limit| total(&after, scope) > total(readings, scope).max(*max);
+    let exceeded: Vec<_> = spend.limits.iter().map(exceeds).collect();
+    let content = |version: &Version| {
+        (
+            version.parts().labels.to_owned(),
+            version.parts().value("m"),
+        )
+    };
+    let verdict = if content(&stored) != content(&spend.version) {
+        Verdict::IdUsed
+    } else if after == *readings {
+        Verdict::Repeat
+    } else if exceeded.contains(&true) {
+        Verdict::Refused
+    } else {
+        *readings = after;
+        Verdict::Admitted
+    };
+    let limits = spend.limits.iter().zip(exceeded).map(|(limit, exceeded)| {
+        let total = total(readings, &limit.scope);
+        Standing {
+            total,
+            remaining: limit.max + -total,
+            exceeded,
+        }
+    });
+    Decision {
+        verdict,
+        limits: limits.collect(),
+    }
+}
+
+#[derive(Default)]
+struct Stored {
+    readings: Readings,
+    /// How long the next append takes, and how it fails.
+    delay: Duration,
+    failure: Option<AppendError>,
+    is_inexact: bool,
+    reads: usize,
+}
+
+#[derive(Clone, Default)]
+struct Store(Arc<Mutex<Stored>>);
+
+impl Log for Store {
+    async fn append(&self, batch: Arc<Batch>) -> Result<Option<NewItems>, AppendError> {
+        let delay = std::mem::take(&mut self.0.lock().delay);
+        sleep(delay).await;
+        let mut stored = self.0.lock();
+        stored.failure.take().map_or(Ok(()), Err)?;
+        for group in batch.tenants() {
+            let (version, _) = group.tenant.reading().expect("a reading");
+            stored.readings.insert(group.hashes[0], version);
+        }
+        Ok(None)
+    }
+}
+
+fn answer(readings: &Readings, asked: &PageOf) -> TenantCells {
+    let measure = match (&asked.distinct, asked.aggregate) {
+        (Some(of), _) => LimitMeasure::Distinct(of.name.clone()),
+        (_, Aggregate::Count) => LimitMeasure::Count,
+        _ => LimitMeasure::Sum,
+    };
+    let cells = |group: Option<(&String, &String)>| {
+        let (mut filter, bounds) = (asked.filter.clone(), asked.boundaries_ms());
+        filter.extend(group.map(|(name, value)| (name.clone(), [value.clone()].into())));
+        let scope = Scope::new("m".into(), measure.clone(), [bounds[0], bounds[1]], filter);
+        vec![Some((0, total(readings, &scope)))]
+    };
+    let groups = asked
+        .by
+        .iter()
+        .flat_map(|by| asked.filter[by].iter().map(move |value| (by, value)));
+    TenantCells {
+        buckets: cells(None),
+        groups: groups
+            .map(|group| (vec![group.1.clone()], cells(Some(group))))
+            .collect(),
+        values: Default::default(),
+    }
+}
+
+#[derive(Clone)]
+struct Node {
+    store: Store,
+    coordinator: PartitionedCoordinator,
+    spends: Arc<Spends<Self>>,
+}
+
+impl Backend for Node {
+    type Error = ();
+
+    async fn read(&self, question: MeterQuestion) -> Result<Read<Metered>, ()> {
+        let (mut stored, mut value) = (self.store.0.lock(), Metered::default());
+        stored.reads += 1;
+        if let Some(asked) = question.page() {
+            value
+                .page
+                .tenants
+                .insert(tenant(), answer(&stored.readings, asked));
+        } else if let MeterQuestion::ById(_, hashes) = &question {
+            let known = stored
+                .readings
+                .iter()
+                .filter(|(hash, _)| hashes.contains(hash));
+            // Only two ids fit into an answer.
+            for (at, (hash, version)) in known.enumerate() {
+                value
+                    .by_id
+                    .insert(*hash, (at < 2).then(|| vec![version.clone()].into()));
+            }
+        }
+        Ok(Read {
+            value,
+            exact: !stored.is_inexact,
+            missing: Vec::new(),
+            voided: false,
+        })
+    }
+
+    async fn write(&self, items: GroupedItems) -> Result<Receipt, WriteError> {
+        self.coordinator.write_without_timeout(items).await
+    }
+}
+
+impl Node {
+    fn new(partitions: u16) -> Self {
+        let options = CoordinatorOptions {
+            batch_bytes_max: 1 << 20,
+            admission: AdmissionLimits {
+                waiting_bytes_max: 64 << 20,
+                waiting_posts_max: 2 * WAITING_MAX,
+            },
+            accept_timeout: ACCEPT_TIMEOUT,
+            strong_reads_max: 1,
+            floor_sent_epochs_max: 1,
+        };
+        let store = Store::default();
+        let part = |number| {
+            Coordinator::new(
+                Epoch(8).in_partition(Partition(number)),
+                BarrierEpochs::new(Epoch(99), Entropy::default),
+                Partitioning::SINGLE,
+                &store,
+                Default::default(),
+                options,
+                &Supervisor::default(),
+            )
+        };
+        let coordinator = PartitionedCoordinator::new((0..partitions).map(part).collect());
+        Self {
+            store,
+            coordinator: coordinator.expect("valid"),
+            spends: Arc::default(),
+        }
+    }
+
+    async fn decide(&self, spend: Spend) -> Result<Decision, SpendError<()>> {
+        let decided = self.spends.spend(&self.coordinator, self.clone(), spend);
+        Ok(decided.await?.decision)
+    }
+
+    /// Spends 1 of a user's limit of 1.
+    async fn spend(&self, id: usize, user: usize) -> Result<Verdict, SpendError<()>> {
+        let filter = [("user".to_owned(), [user.to_string()].into())];
+        let scope = Scope::new("m".into(), LimitMeasure::Sum, [0, 9], filter.into());
+        let version = Version::new(
+            (0, 1),
+            &mut [("m", 1.into())],
+            &mut [("user", user.to_string())],
+        );
+        let limits = vec![Limit::new(scope, 1.into())];
+        let spend = Spend::new(tenant(), id.to_string(), version.expect("valid"), limits);
+        Ok(self.decide(spend).await?.verdict)
+    }
+}
+
+fn tenant() -> TenantName {
+    TenantName::new("t").expect("valid")
+}
+
+fn any_spend() -> impl Strategy<Value = Spend> {
+    let measure = prop_oneof![
+        Just(LimitMeasure::Sum),
+        Just(LimitMeasure::Count),
+        "[de]".prop_map(LimitMeasure::Distinct)
+    ];
+    let filter =
+        prop::collection::btree_map("[de]", prop::collection::btree_set("[xyz]?", 1..3), 0..3);
+    let limit = (measure, 0..2_u64, filter, -1..5_i64).prop_map(|(measure, from, filter, max)| {
+        Limit::new(
+            Scope::new("m".into(), measure, [from, from + 2], filter),
+            max.into(),
+        )
+    });
+    let reading = (0..3_u64, -1..3_i64, "[xyz]?", "x?").prop_map(|(time_ms, value, d, e)| {
+        Version::new(
+            (0, time_ms),
+            &mut [("m", value.into())],
+            &mut [("d", d), ("e", e)],
+        )
+    });
+    ("[a-z]", reading, vec(limit, 1..5))
+        .prop_map(|(id, version, limits)| Spend::new(tenant(), id, version.expect("valid"), limits))
+}
+
+#[tokio::main(flavor = "current_thread", start_paused = true)]
+async fn compare_with_the_model(rounds: Vec<Vec<Spend>>) {
+    let (node, mut model) = (Node::new(2), Readings::new());
+    // Each round is sent again, so that many spends are repeats.
+    for spends in rounds.iter().chain(&rounds) {
+        let decided = join_all(spends.iter().map(|spend| node.decide(spend.clone()))).await;
+        for (spend, decided) in spends.iter().zip(decided) {
+            assert_eq!(decided, Ok(decide_serially(&mut model, spend)), "{spend:?}");
+        }
+        assert_eq!(node.store.0.lock().readings, model);
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn concurrent_spends_are_decided_as_the_serial_model_does(
+        rounds in vec(vec(any_spend(), 1..16), 1..5),
+    ) {
+        compare_with_the_model(rounds);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_turn_outlasts_the_timeout_of_its_callers() {
+    for partitions in [1, 2] {
+        let node = Node::new(partitions);
+        node.store.0.lock().delay = ACCEPT_TIMEOUT * 3 / 2;
+        assert_eq!(
+            node.spend(1, 0).await,
+            Err(SpendError::Write(WriteError::TimedOut))
+        );
+        assert_eq!(node.spend(2, 0).await, Ok(Verdict::Refused));
+        assert_eq!(node.spend(1, 0).await, Ok(Verdict::Repeat));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_inexact_read_decides_nothing() {
+    let node = Node::new(1);
+    node.store.0.lock().is_inexact = true;
+    assert_eq!(node.spend(1, 0).await, Err(SpendError::Inexact));
+    assert_eq!(node.store.0.lock().readings, Readings::new());
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_is_decided_in_or_after_a_turn_whose_log_ended() {
+    let node = Node::new(2);
+    node.store.0.lock().failure = Some(AppendError::OutcomeUnknown);
+    let both = join_all([1, 2].map(|id| node.spend(id, 0))).await;
+    assert_eq!(both, vec![Err(SpendError::Write(WriteError::LogEnded)); 2]);
+    for id in 3..12 {
+        assert_eq!(
+            node.spend(id, 0).await,
+            Err(SpendError::Write(WriteError::Closed))
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_users_of_a_turn_share_one_read_and_leave_no_queue() {
+    let node = Node::new(1);
+    let verdicts = join_all((0..20).map(|id| node.spend(id, id))).await;
+    assert_eq!(verdicts, vec![Ok(Verdict::Admitted); 20]);
+    assert_eq!(node.store.0.lock().reads, 2, "the ids and the totals");
+    assert_eq!(node.spends.tenants(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_queue_rejects_further_spends() {
+    let node = Node::new(1);
+    node.store.0.lock().delay = ACCEPT_TIMEOUT / 2;
+    let later = async {
+        sleep(Duration::from_secs(1)).await;
+        join_all((0..=WAITING_MAX).map(|id| node.spend(1 + id, 0))).await
+    };
+    let (_, later) = tokio::join!(node.spend(0, 0), later);
+    let errors: Vec<_> = later.into_iter().filter_map(Result::err).collect();
+    assert_eq!(errors, [SpendError::Write(WriteError::Overloaded)]);
+}
