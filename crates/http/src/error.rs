@@ -105,12 +105,14 @@ problems! {
     unreadable_body: 400 "unreadable-body", "The body could not be read";
     unauthorized: 401 "unauthorized", "The cluster secret is missing or wrong";
     no_key: 401 "key-required", "The API key is missing or not valid";
+    limit_exceeded: 402 "limit-exceeded", "The spend would exceed a limit";
     signed_out: 403 "key-required", "The API key is missing or not valid";
     forbidden: 403 "forbidden", "The API key does not allow this";
     foreign_origin: 403 "foreign-origin", "The origin is not allowed";
     no_such_path: 404 "not-found", "The path does not exist";
     method_not_allowed: 405 "method-not-allowed", "The method is not allowed here";
     request_timeout: 408 "request-timeout", "The body was not received in time";
+    id_used: 409 "id-used", "The id of the spend is already used";
     in_cluster: 409 "in-cluster", "A cluster can't reopen a tenant";
     loss_refused: 409 "loss-refused", "The loss can't be accepted";
     reopening: 409 "reopening", "The tenant is being reopened";

@@ -14,6 +14,7 @@ pub(crate) mod rankings;
 pub(crate) mod reading_list;
 pub(crate) mod reads;
 pub(crate) mod shippers;
+mod spends;
 pub(crate) mod taking_back;
 pub(crate) mod usage;
 pub(crate) mod waiting;

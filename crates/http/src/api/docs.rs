@@ -209,7 +209,7 @@ mod tests {
                 .is_some_and(|version| version.starts_with("3.1"))
         );
         let paths = description["paths"].as_object().expect("paths");
-        assert_eq!(paths.len(), 38);
+        assert_eq!(paths.len(), 39);
         assert!(
             [ITEMS_ROUTE, EVENTS_ROUTE, counts::COUNT_ROUTE]
                 .iter()

@@ -10,6 +10,7 @@
 //! | `post` | the pipeline of all posts, and the schemas of their bodies |
 //! | `ids` | items, events, voids, counts and usage |
 //! | `metering` | readings and meters |
+//! | `spend` | readings with limits |
 //! | `operation` | health, metrics, cluster state, erasure and purges |
 //! | `by_query`, `docs` | the aliases under `/tenant`, and the API page |
 
@@ -21,6 +22,7 @@ pub(crate) mod metering;
 mod openapi_types;
 pub(crate) mod operation;
 pub(crate) mod post;
+mod spend;
 
 use std::sync::Arc;
 
@@ -50,6 +52,7 @@ pub(crate) fn public_routes() -> RouteTable<Arc<App>> {
         .described(read, routes!(usage::get_all_usage))
         .described(read, routes!(cohorts::get_cohorts))
         .fast(write, Fast::Readings, routes!(readings::post_readings))
+        .described(write, spend::route())
         .described(read, routes!(reading_lookup::get_reading))
         .described(read, routes!(reading_lookup::get_readings_by_id))
         .described(read, routes!(reading_list::get_readings))

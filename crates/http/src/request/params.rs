@@ -149,6 +149,17 @@ const UNKNOWN_CHARS_MAX: usize = 64;
 /// The decoded query parameters of a request, in their order.
 pub(crate) struct QueryParams(Vec<(String, String)>);
 
+impl FromIterator<(&'static str, String)> for QueryParams {
+    fn from_iter<I: IntoIterator<Item = (&'static str, String)>>(pairs: I) -> Self {
+        let pairs = pairs.into_iter();
+        Self(
+            pairs
+                .map(|(name, value)| (name.to_owned(), value))
+                .collect(),
+        )
+    }
+}
+
 impl QueryParams {
     /// Decodes a query string (`application/x-www-form-urlencoded`).
     pub(crate) fn parse(raw: &str) -> Result<Self, Problem> {

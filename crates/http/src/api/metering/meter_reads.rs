@@ -38,17 +38,17 @@ const FURTHER_COPIES: usize = 3;
 const MEMBER_BYTES: usize = 54;
 
 /// An answer, with the permit for its memory.
-pub(super) struct ReservedRead {
-    pub(super) read: Read<Metered>,
+pub(crate) struct ReservedRead {
+    pub(crate) read: Read<Metered>,
     _memory: Option<MemoryPermit>,
 }
 
 /// The context of a request that reads meters.
 #[derive(Clone, Copy)]
-pub(super) struct MeterReads<'a> {
-    pub(super) app: &'a App,
-    pub(super) caller: &'a Caller,
-    pub(super) grant: &'a Grant,
+pub(crate) struct MeterReads<'a> {
+    pub(crate) app: &'a App,
+    pub(crate) caller: &'a Caller,
+    pub(crate) grant: &'a Grant,
 }
 
 /// Upper bounds on the memory of a tenant and of a group, in bytes.
@@ -134,7 +134,7 @@ impl MeterReads<'_> {
     }
 
     /// Reads a page of a meter.
-    pub(super) async fn page(
+    pub(crate) async fn page(
         self,
         asked: &PageOf,
         mut options: ReadOptions,
@@ -227,7 +227,7 @@ impl MeterReads<'_> {
     }
 
     /// Runs a query whose result is too small to need a memory permit.
-    pub(super) async fn ask(
+    pub(crate) async fn ask(
         self,
         question: MeterQuestion,
         options: ReadOptions,

@@ -32,7 +32,7 @@ const LIMIT_DEFAULT: usize = 1_000;
 /// Maximum number of `meter` parameters.
 const METERS_MAX: usize = 256;
 /// A date that precedes every reading, in every time zone.
-const BEGINNING: &str = "1969-01-01";
+pub(crate) const BEGINNING: &str = "1969-01-01";
 
 /// What a list selects.
 #[derive(IntoParams)]

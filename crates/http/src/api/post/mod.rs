@@ -7,7 +7,7 @@ pub(super) mod event_schema;
 pub(super) mod item_schema;
 mod reading_body;
 pub(super) mod reading_schema;
-mod validity;
+pub(super) mod validity;
 
 use std::cell::RefCell;
 

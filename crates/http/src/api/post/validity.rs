@@ -13,7 +13,7 @@ use headcount_model::ErasedTenants;
 use headcount_parse::{Findings, Invalid, Items, Rules};
 
 /// The rules of one post.
-pub(super) struct Validity {
+pub(crate) struct Validity {
     /// Whether valid items are accepted even if other items are invalid.
     partial: bool,
     /// The erased tenants and the sender's grant; `None` if no tenant was ever erased.
@@ -23,7 +23,7 @@ pub(super) struct Validity {
 impl Validity {
     /// Captures the current rules. Call this only after the whole body has arrived.
     #[inline]
-    pub(super) fn now(app: &App, grant: &Grant, partial: bool) -> Self {
+    pub(crate) fn now(app: &App, grant: &Grant, partial: bool) -> Self {
         let erased = app
             .coordinator
             .erased()
@@ -34,7 +34,7 @@ impl Validity {
     /// Runs `parse`. If the body contains an erased tenant, runs `parse` again to locate that
     /// tenant's items.
     #[inline]
-    pub(super) fn apply(
+    pub(crate) fn apply(
         &self,
         permit: &mut BodyPermit,
         findings: &mut Findings,

@@ -1,0 +1,55 @@
+//! The reads and writes of a turn of spends, on a single node.
+//!
+//! Invariant: the reads keep to the limits of all other reads of the key, and do not end when a
+//! client disconnects, because they serve the other spends of the turn too.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::api::metering::meter_reads::MeterReads;
+use crate::app::App;
+use crate::connection::caller::Caller;
+use crate::error::Problem;
+use crate::request::grant::Grant;
+use headcount_coordinator::spend::Backend;
+use headcount_coordinator::{Consistency, Read, ReadOptions, Receipt, WriteError};
+use headcount_model::{GroupedItems, MeterQuestion, Metered};
+
+/// How long a read waits for an exact answer.
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Acts in the share of one API key.
+pub(super) struct KeyBackend {
+    pub(super) app: Arc<App>,
+    pub(super) grant: Grant,
+}
+
+impl Backend for KeyBackend {
+    type Error = Problem;
+
+    async fn read(&self, question: MeterQuestion) -> Result<Read<Metered>, Problem> {
+        let reads = MeterReads {
+            app: &self.app,
+            caller: &Caller::default(),
+            grant: &self.grant,
+        };
+        let options = ReadOptions {
+            // No other coordinator acknowledges anything, so a barrier would add nothing.
+            consistency: Consistency::Session,
+            after: None,
+            also_after: Vec::new(),
+            timeout: READ_TIMEOUT,
+        };
+        match question.page() {
+            Some(asked) => Ok(reads.page(asked, options).await?.read),
+            None => reads.ask(question, options).await,
+        }
+    }
+
+    async fn write(&self, mut items: GroupedItems) -> Result<Receipt, WriteError> {
+        if !self.app.keeps_reading_ids {
+            items = items.without_ids();
+        }
+        self.app.coordinator.write_without_timeout(items).await
+    }
+}

@@ -1,0 +1,200 @@
+//! `POST /spend`: stores a reading only if it fits its limits.
+//!
+//! Invariant: a 4xx stores nothing, and only a key that may read the tenant learns a total.
+
+mod backend;
+mod body;
+mod schema;
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use axum::body::Body;
+use axum::extract::{Extension, State};
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use utoipa_axum::router::{UtoipaMethodRouter, UtoipaMethodRouterExt};
+use utoipa_axum::routes;
+
+use self::backend::KeyBackend;
+use self::schema::{LimitExceeded, SpendBody, Spent};
+use super::ids::items::PostProblems;
+use super::openapi_types::{HeldParam, KeyProblems};
+use crate::app::App;
+use crate::error::{PROBLEM_JSON, Problem, to_json};
+use crate::request::grant::{Grant, unauthorized};
+use crate::request::held_tokens::HeldTokens;
+use crate::request::params::QueryParams;
+use crate::response::json;
+use headcount_coordinator::spend::{Decided, SpendError, Spends, Verdict};
+use headcount_parse::{Findings, ItemError};
+use headcount_telemetry as telemetry;
+
+/// The route, with the queues of its spends.
+pub(super) fn route() -> UtoipaMethodRouter<Arc<App>> {
+    for verdict in [
+        Verdict::Admitted,
+        Verdict::Repeat,
+        Verdict::Refused,
+        Verdict::IdUsed,
+    ] {
+        outcomes(Some(verdict)).increment(0);
+    }
+    outcomes(None).increment(0);
+    routes!(post_spend).layer(Extension(Arc::<Spends<KeyBackend>>::default()))
+}
+
+/// The counter of the spends with this verdict, or without any.
+fn outcomes(verdict: Option<Verdict>) -> metrics::Counter {
+    let outcome = match verdict {
+        Some(Verdict::Admitted) => "admitted",
+        Some(Verdict::Repeat) => "repeat",
+        Some(Verdict::Refused) => "refused",
+        Some(Verdict::IdUsed) => "id_used",
+        None => "failed",
+    };
+    metrics::counter!(telemetry::SPENDS, "outcome" => outcome)
+}
+
+/// Stores a reading only if it fits its limits.
+///
+/// A tenant's spends are decided one after another, and each sees everything that was acknowledged
+/// before it. Limits are not stored. Plain posts count towards limits, but are never checked. The
+/// API key needs the scopes `write` and `read`.
+///
+/// After a 503 or a lost connection the reading may count. Send the same spend again, and void its
+/// id if no attempt gets 200.
+#[utoipa::path(
+    post,
+    path = "/spend",
+    tag = "meters",
+    params(HeldParam),
+    request_body(content = SpendBody, description = "One reading with its limits, uncompressed."),
+    responses(
+        (status = 200, description = "The reading is durable. Serve the request.", body = Spent),
+        (
+            status = 402,
+            description = "A limit is exceeded. The id may be tried again later.",
+            body = LimitExceeded,
+            content_type = PROBLEM_JSON,
+        ),
+        (
+            status = 404,
+            description = "This is a coordinator of a cluster, which takes no spends.",
+            body = Problem,
+            content_type = PROBLEM_JSON,
+        ),
+        (
+            status = 409,
+            description = "The id is voided, or has another reading in one of these meters.",
+            body = Problem,
+            content_type = PROBLEM_JSON,
+        ),
+        PostProblems,
+        KeyProblems,
+    ),
+)]
+async fn post_spend(
+    State(app): State<Arc<App>>,
+    Extension(spends): Extension<Arc<Spends<KeyBackend>>>,
+    grant: Grant,
+    query: QueryParams,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Response, Problem> {
+    query.none()?;
+    if !app.coordinator.is_alone() {
+        return Err(Problem::no_such_path(
+            "A cluster takes no spends. Send them to a single node (headcount serve), or read the \
+             total before you post the reading.",
+        ));
+    } else if !grant.may_read() {
+        return Err(Problem::forbidden(
+            "A spend reveals totals, so its key needs the scope read as well as write.",
+        ));
+    }
+    let mut findings = Findings::default();
+    let spend = body::receive(&app, &grant, &headers, body, &mut findings).await;
+    let spend = spend.inspect_err(|problem| app.flagged.refused(&grant, problem, &findings))?;
+    // The key may have been revoked while the body arrived.
+    if !grant.is_valid(&app.keys) {
+        return Err(unauthorized());
+    }
+    grant.take_items(1)?;
+    let (began, tenant) = (Instant::now(), spend.tenant().clone());
+    let backend = KeyBackend {
+        app: Arc::clone(&app),
+        grant,
+    };
+    let mut decided = spends
+        .spend(&app.coordinator, backend, spend)
+        .await
+        .map_err(undecided);
+    // An erasure while the spend waited made every total 0, and dropped the reading.
+    if app.coordinator.is_erased(tenant.as_str()) {
+        let detail = format!("tenant {}", headcount_parse::ERASED);
+        decided = Err(body::invalid_as(
+            ItemError::TENANT_ERASED,
+            "/tenant",
+            detail,
+        ));
+    }
+    outcomes(
+        decided
+            .as_ref()
+            .ok()
+            .map(|decided| decided.decision.verdict),
+    )
+    .increment(1);
+    metrics::histogram!(telemetry::SPEND_SECONDS).record(began.elapsed());
+    Ok(respond(decided?, HeldTokens::of(&headers)))
+}
+
+fn undecided(error: SpendError<Problem>) -> Problem {
+    match error {
+        SpendError::Write(error) => error.into(),
+        SpendError::Read(problem) if problem.status() >= 500 => problem,
+        // The limit that cannot be read may belong to another spend of the turn.
+        SpendError::Read(problem) => Problem::no_counter(
+            "Nothing was stored, because a limit of this tenant's spends cannot be read.",
+        )
+        .with_hint(&problem.kind_and_detail().1),
+        SpendError::Inexact => Problem::no_counter(
+            "Nothing was stored, because a total is not known exactly. Resend the request, or see \
+             GET /counters.",
+        ),
+    }
+}
+
+fn respond(
+    Decided {
+        decision, token, ..
+    }: Decided,
+    earlier: HeldTokens,
+) -> Response {
+    let limits = decision.limits.into_iter().map(Into::into).collect();
+    match decision.verdict {
+        Verdict::Admitted | Verdict::Repeat => json(&Spent {
+            repeat: decision.verdict == Verdict::Repeat,
+            limits,
+            after: earlier.merged_with(&token),
+            token,
+        })
+        .into_response(),
+        Verdict::Refused => {
+            let problem = Problem::limit_exceeded(
+                "The reading was not stored. `limits` shows which limit it would exceed.",
+            );
+            let (status, body) = (
+                StatusCode::PAYMENT_REQUIRED,
+                to_json(&LimitExceeded { problem, limits }),
+            );
+            (status, [(header::CONTENT_TYPE, PROBLEM_JSON)], body).into_response()
+        }
+        Verdict::IdUsed => Problem::id_used(
+            "Nothing was stored: the id is voided, or has another reading in one of these meters. \
+             Use a new id for a new spend, and POST /readings with a revision to settle a spend.",
+        )
+        .into_response(),
+    }
+}
