@@ -1,7 +1,7 @@
 // Calls the TypeScript client, as harness.py describes.
 
 import { createInterface } from "node:readline";
-import { Client, DeliveryError, InexactError, KeptError, RequestError, SpoolError } from "headcount";
+import { Client, DeliveryError, InexactError, KeptError, RequestError, SpendError, SpoolError } from "headcount";
 
 let client;
 
@@ -43,6 +43,17 @@ const methods = {
       if (error instanceof TypeError || error instanceof RangeError) return { invalid: error.message };
       throw error;
     }),
+  async spend(given, deadline) {
+    try {
+      const { mayCount, ...result } = await client.spend(given, { deadlineMs: deadline && deadline * 1000 });
+      return { ...result, may_count: mayCount };
+    } catch (error) {
+      if (error instanceof TypeError || error instanceof RangeError) return { invalid: error.message };
+      if (!(error instanceof SpendError)) throw error;
+      const { status = null, code, message, time, mayCount } = error;
+      return { status, code, message, time, may_count: mayCount };
+    }
+  },
   void_readings: (tenant, ids) => client.voidReadings(tenant, ids),
   lookup_reading: (tenant, id) => client.lookupReading(tenant, id),
   readings: (tenant, given) => all(client.readings(tenant, { ...given, pageSize: 2 })),

@@ -23,6 +23,18 @@ async def add_reading(client: Any, given: dict[str, Any]) -> Any:
         return {"invalid": str(error)}
 
 
+async def spend(client: Any, given: dict[str, Any], deadline: float | None = None) -> Any:
+    time = datetime.fromisoformat(given["time"]) if "time" in given else None
+    try:
+        limits = [headcount.Limit(**keywords(it)) for it in given["limits"]]
+        result = client.spend(**{**given, "time": time, "limits": limits}, deadline=deadline)
+        return await result if inspect.isawaitable(result) else result
+    except headcount.SpendError as error:
+        return {**vars(error), "message": str(error)}
+    except (TypeError, ValueError) as error:
+        return {"invalid": str(error)}
+
+
 async def why(client: Any, method: str, *args: Any) -> str | None:
     try:
         await run(client, method, args)
@@ -66,6 +78,7 @@ async def run(client, method, args):
         "tenants": lambda prefix: client.tenants(prefix, page_size=2),
         "usage_by_tenant": lambda prefix, start: client.usage_by_tenant(start, prefix=prefix, page_size=2),
         "add_reading": lambda given: add_reading(client, given),
+        "spend": lambda *given: spend(client, *given),
         "readings": lambda tenant, given: client.readings(tenant, **meter(given)),
         "meter": lambda tenant, given: client.meter(tenant, **meter(given)),
         "meter_by_tenant": lambda prefix, given: client.meter_by_tenant(prefix=prefix, **meter(given)),

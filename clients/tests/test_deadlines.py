@@ -22,8 +22,9 @@ READS = {{
     "count": ["a"], "counts": [["a"]], "lookup": ["a", 1], "usage": ["a", "2025-05-01"], "tenants": [],
     "cohorts": ["a", "2025-05-01"], "usage_by_tenant": ["2025-05-01"], "lookup_reading": ["a", 1], "readings": ["a"],
     "meters": ["a"], "meter": ["a", "tokens", "2025-05-01"], "meter_by_tenant": ["tokens", "2025-05-01"],
+    "meter_total": ["tokens", "2025-05-01"],
 }}
-WRITES = {{"add", "add_reading", "flush", "close", "aclose", "void", "void_readings", "erase", "reopen"}}
+WRITES = {{"add", "add_reading", "flush", "close", "aclose", "void", "void_readings", "erase", "reopen", "spend"}}
 async def done(result):
     if inspect.isasyncgen(result):
         return [row async for row in result]
@@ -51,8 +52,11 @@ const from = "2025-05-01", url = process.env.URL;
 const READS = {{
     count: ["a"], counts: [["a"]], lookup: ["a", 1], usage: ["a"], tenants: [], cohorts: ["a"], usageByTenant: [],
     lookupReading: ["a", 1], readings: ["a"], meters: ["a"], meter: ["a", "tokens"], meterByTenant: ["tokens"],
+    meterTotal: ["tokens"],
 }};
-const WRITES = ["constructor", "add", "addReading", "flush", "close", "void", "voidReadings", "erase", "reopen"];
+const WRITES = [
+    "constructor", "add", "addReading", "flush", "close", "void", "voidReadings", "erase", "reopen", "spend",
+];
 assert.deepEqual(Object.getOwnPropertyNames(Client.prototype).sort(), [...WRITES, ...Object.keys(READS)].sort());
 async function read(client, name, options) {{
     const result = await client[name](...READS[name], {{ from, ...options }});

@@ -89,7 +89,16 @@ export class Addresses {
 
 /** Whether `fetch` itself gave up on a connection or a TLS handshake, as it does after 10 s. */
 export function isConnectTimeout(error: unknown): boolean {
-  return (error as { cause?: { code?: unknown } } | undefined)?.cause?.code === "UND_ERR_CONNECT_TIMEOUT";
+  return codeOf(error) === "UND_ERR_CONNECT_TIMEOUT";
+}
+
+/** Whether `fetch` is known to have failed before it had a connection. */
+export function isUnsent(error: unknown): boolean {
+  return isConnectTimeout(error) || ["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN"].some((code) => code === codeOf(error));
+}
+
+function codeOf(error: unknown): unknown {
+  return (error as { cause?: { code?: unknown } } | undefined)?.cause?.code;
 }
 
 /** Sends to one address. The `Host` header and the check of the certificate keep the name. */

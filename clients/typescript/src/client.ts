@@ -13,6 +13,7 @@ import { amountsOf, decimal, name as meterName } from "./readings.js";
 import { OF_LISTS, route } from "./routes.js";
 import type { Concern, Sender } from "./sender.js";
 import type { Written } from "./session.js";
+import { spend } from "./spends.js";
 import { SpoolSender } from "./spooled.js";
 import { Transport } from "./transport.js";
 import type {
@@ -30,9 +31,12 @@ import type {
   MeterTotal,
   MeterUsage,
   NewReading,
+  NewSpend,
   Paging,
   ReadingLookup,
   ReadOptions,
+  SpendOptions,
+  SpendResult,
   TenantCount,
   TotalQuery,
   Usage,
@@ -123,6 +127,20 @@ export class Client {
     const { tenant, id, time = new Date() } = reading;
     const wait = this.#add({ tenant: text(tenant), id: text(id), time: instant(time), ...amountsOf(reading) });
     if (wait) await wait;
+  }
+
+  /**
+   * Stores a reading only if it fits its limits. The spend is sent at once, without a flush. A refusal is a result, so
+   * check `admitted`. If the result or error has `mayCount`, void the id.
+   *
+   * @throws {SpendError} if there is no decision.
+   * @throws {TypeError | RangeError} for a malformed value, dimension or limit.
+   */
+  async spend({ limits, ...given }: NewSpend, options?: SpendOptions): Promise<SpendResult> {
+    this.#checkOpen();
+    const { tenant, id, time = new Date() } = given;
+    const reading = { tenant: text(tenant), id: text(id), time: instant(time), ...amountsOf(given) };
+    return spend(this.#transport, reading, limits, new Deadline(options?.deadlineMs));
   }
 
   /**

@@ -40,6 +40,23 @@ export class RequestError extends HeadcountError {
   }
 }
 
+/** A spend got no decision. After a missed deadline, `cause` is a `DeadlineError`. */
+export class SpendError extends RequestError {
+  override name = "SpendError";
+
+  constructor(
+    cause: RequestError | DeadlineError,
+    /** The reading's time. */
+    readonly time: string,
+    /** Whether an attempt had an unknown outcome. If so, void the id, unless you serve the request anyway. */
+    readonly mayCount: boolean,
+  ) {
+    const { status, type, foreign, code }: Partial<RequestError> = cause;
+    const advice = mayCount ? " (the reading may count: void its id unless you serve the request)" : "";
+    super(cause.message + advice, { status, type, foreign, code, cause });
+  }
+}
+
 /** An item that was not acknowledged. It may count nevertheless; adding it again is safe. */
 export interface Failure {
   readonly item: Item;

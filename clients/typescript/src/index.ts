@@ -6,6 +6,7 @@ export {
   InexactError,
   KeptError,
   RequestError,
+  SpendError,
   SpoolError,
 } from "./errors.js";
 export type { Failure } from "./errors.js";

@@ -33,13 +33,18 @@ export function select(
   if (of !== undefined) query.set("of", name(of));
   const names = [by].flat().map(name);
   if (names.length > 0) query.set("by", names.join());
-  for (const [key, given] of entries(where)) {
+  for (const filter of filters(where)) query.append("where", filter);
+}
+
+/** Returns filters like `model:large`. */
+export function filters(where: MeterQuery["where"] = {}): string[] {
+  return entries(where).flatMap(([key, given]) => {
     const texts: (string | number | bigint | boolean | null | undefined)[] = [given].flat();
     if (texts.length === 0 || texts.includes(undefined)) {
       throw new RangeError(`where needs a value for "${key}"; null asks for readings without that dimension`);
     }
-    for (const text of texts) query.append("where", `${name(key)}:${dimension(key, text)}`);
-  }
+    return texts.map((text) => `${name(key)}:${dimension(key, text)}`);
+  });
 }
 
 /** Reads page after page, and changes `query` for each. */

@@ -22,8 +22,7 @@ export function isReading(item: Item): item is Reading {
 
 /** Checks what a reading has besides its tenant, id and time. */
 export function amountsOf(reading: NewReading): Omit<Reading, keyof Item> {
-  const unknown = Object.keys(reading).find((field) => !FIELDS.includes(field));
-  if (unknown !== undefined) throw new TypeError(`a reading has no field "${unknown}", only ${FIELDS.join(", ")}`);
+  checkFields("a reading", reading, FIELDS);
   const values = entries(reading.values).flatMap(([meter, it]): [string, string][] =>
     it === null || it === undefined ? [] : [[name(meter), value(meter, it)]],
   );
@@ -42,6 +41,12 @@ export function amountsOf(reading: NewReading): Omit<Reading, keyof Item> {
     throw new RangeError("a revision above 0 needs a time, or it would move the amount to today");
   }
   return { values: Object.fromEntries(values), dimensions: Object.fromEntries(dimensions), revision };
+}
+
+/** Refuses a mistyped field, which would otherwise be ignored. */
+export function checkFields(what: string, given: object, fields: readonly string[]): void {
+  const unknown = Object.keys(given).find((field) => !fields.includes(field));
+  if (unknown !== undefined) throw new TypeError(`${what} has no field "${unknown}", only ${fields.join(", ")}`);
 }
 
 /** Refuses a `Map`, which would seem empty, and a list. */

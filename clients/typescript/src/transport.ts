@@ -2,7 +2,7 @@
 //
 // Invariant: only the service's own JSON is returned as an answer. Any other response is a `foreign` error.
 
-import { Addresses, BY_NAME, isConnectTimeout } from "./addresses.js";
+import { Addresses, BY_NAME, isConnectTimeout, isUnsent } from "./addresses.js";
 import { isRenderSignal, uncached } from "./caching.js";
 import { Deadline, TIMER_MAX_MS } from "./deadline.js";
 import { parseEndpoint, USAGE, type Endpoint } from "./endpoints.js";
@@ -17,6 +17,7 @@ const BACKOFF_MAX_MS = 2000;
 /** A longer `Retry-After`, such as that of a proxy's maintenance page, counts as this. */
 const RETRY_AFTER_MAX_MS = 10_000;
 const PROBLEM_PREFIX = "urn:headcount:problem:";
+export const LIMIT_EXCEEDED = `${PROBLEM_PREFIX}limit-exceeded`;
 const BASIC_CHALLENGE = /(?:^|,)\s*basic(?:[\s,]|$)/i;
 const PASSWORD_REQUIRED =
   "a proxy in front of the service asks for basic authentication, and got no user and password that it accepts; " +
@@ -30,8 +31,22 @@ interface Coordinator extends Endpoint {
   error?: RequestError;
 }
 
+/** Counts the requests that may have taken effect: all that were sent and did not get the service's own 4xx. */
+interface Doubt {
+  requests: number;
+}
+
+interface Problem {
+  detail?: string;
+  type?: string;
+  errors?: { detail: string; code?: string }[];
+}
+
 interface Extras {
   body?: string;
+  /** Default: NDJSON. */
+  contentType?: string;
+  doubt?: Doubt;
   /** The tokens to merge with that of a write. */
   held?: readonly string[];
   /** Whether a 408 is thrown, instead of sending the same bytes again. */
@@ -50,6 +65,7 @@ interface Attempt {
   readonly field: string;
   readonly timeoutMs: number;
   readonly deadline: Deadline;
+  readonly doubt: Doubt;
 }
 
 type Outcome = { answer: object } | { error: RequestError; retryAfterMs: number };
@@ -79,8 +95,9 @@ export class Transport {
   /** Returns the answer, which has `field`. */
   async request(method: string, path: string, field: string, extras: Extras = {}): Promise<object> {
     const { body, held = [], hasHalves = false, once = false, extraTimeMs = 0, deadline = new Deadline() } = extras;
+    const { contentType = "application/x-ndjson", doubt = { requests: 0 } } = extras;
     const headers: Record<string, string> = {};
-    if (body) headers["Content-Type"] = "application/x-ndjson";
+    if (body) headers["Content-Type"] = contentType;
     if (held.length > 0) headers["Headcount-After"] = held.join();
     const retryUntil = performance.now() + this.retryForMs;
     const errors = new Map<Coordinator, RequestError>();
@@ -101,7 +118,7 @@ export class Transport {
       const authorized = authorization ? { ...headers, Authorization: authorization } : headers;
       const request = { method, body, headers: authorized, ...uncached(node.url, method) };
       const timeoutMs = this.#timeoutMs + extraTimeMs;
-      const outcome = await this.#attempt(node, { path, request, field, timeoutMs, deadline });
+      const outcome = await this.#attempt(node, { path, request, field, timeoutMs, deadline, doubt });
       if ("answer" in outcome) return outcome.answer;
       const error = explain(path, outcome.error);
       if (hasHalves && error.status === 408) throw error;
@@ -159,28 +176,33 @@ export class Transport {
   }
 
   async #exchange(url: string, attempt: Attempt, options: object, timeout: AbortController): Promise<Outcome> {
-    const { path, request, field, timeoutMs } = attempt;
+    const { path, request, field, timeoutMs, doubt } = attempt;
     // Unlike `AbortSignal.timeout`, this timer keeps the process alive and is released with its request.
     const abort = () => {
       timeout.abort(new Error("timed out"));
     };
     const timer = setTimeout(abort, Math.min(timeoutMs, TIMER_MAX_MS));
+    doubt.requests++;
     try {
       // A redirect can turn a POST into a GET, which loses its body.
       const init: RequestInit = { ...request, ...options, redirect: "manual", signal: timeout.signal };
       const response = await (this.#fetch ?? fetch)(url + path, init);
       const answer = parse(await response.text());
-      if (response.ok && answer && field in answer) return { answer };
       const { status } = response;
       const foreign = !String(answer?.type).startsWith(PROBLEM_PREFIX);
+      if (!foreign && status >= 400 && status < 500) doubt.requests--;
+      if (answer && (response.ok || answer.type === LIMIT_EXCEEDED) && field in answer) return { answer };
+      const invalid = path === "/spend" && !foreign ? answer?.errors?.[0] : undefined;
       const isBasic = foreign && status === 401 && BASIC_CHALLENGE.test(response.headers.get("WWW-Authenticate") ?? "");
-      const detail = isBasic ? PASSWORD_REQUIRED : (answer?.detail ?? "the response is not from Headcount");
+      const detail = (invalid ?? answer)?.detail ?? "the response is not from Headcount";
+      const message = `${String(status)}: ${isBasic ? PASSWORD_REQUIRED : detail}`;
       return {
-        error: new RequestError(`${String(status)}: ${detail}`, { status, type: answer?.type, foreign }),
+        error: new RequestError(message, { status, type: answer?.type, foreign, code: invalid?.code }),
         retryAfterMs: Math.min(retryAfter(response.headers.get("Retry-After") ?? ""), RETRY_AFTER_MAX_MS),
       };
     } catch (cause) {
       if (isRenderSignal(cause)) throw cause;
+      if (isUnsent(cause)) doubt.requests--;
       const error = new RequestError(`no response: ${String(cause)}`, { cause });
       return { error, retryAfterMs: 0 };
     } finally {
@@ -198,7 +220,7 @@ export function isAstray(error: RequestError): boolean {
   return error.foreign && !error.retryable && error.status !== 413 && error.status !== 414;
 }
 
-function parse(text: string): { detail?: string; type?: string } | null {
+function parse(text: string): Problem | null {
   try {
     // A revision may have too many digits for a number. Within a string, the second quote would be escaped.
     const value: unknown = JSON.parse(text.replace(/"revision":\s*(\d+)/g, '"revision":"$1"'));

@@ -268,3 +268,46 @@ export interface MeterUsage {
   /** Present if the tenant is erased. */
   erased?: true;
 }
+
+/** A limit on one total of a tenant. A missing end of the period is open. */
+export interface Limit extends Partial<Pick<MeterQuery, "from" | "to" | "tz" | "of" | "where">> {
+  meter: string;
+  /** The greatest total, which may be reached. */
+  max: Amount;
+  /** Default: the sum. */
+  measure?: "sum" | "count" | "distinct";
+}
+
+/** A reading with 1 to 4 limits. The reading must count in each limit. */
+export interface NewSpend extends Omit<NewReading, "revision"> {
+  limits: readonly Limit[];
+}
+
+export interface SpendOptions {
+  /** The time for the whole call, with its retries. Then the call rejects with a `SpendError`. */
+  deadlineMs?: number | undefined;
+}
+
+/** A limit just after the decision. */
+export interface LimitState {
+  /** A decimal. */
+  total: string;
+  /** `max` minus `total`, which can be negative. */
+  remaining: string;
+  /** Whether this limit refused the spend. */
+  exceeded: boolean;
+}
+
+/** The decision about a spend. */
+export interface SpendResult {
+  /** Whether the reading is durable, so that the request may be served. */
+  admitted: boolean;
+  /** Whether the reading counted already, perhaps through an earlier attempt of the same call. */
+  repeat: boolean;
+  /** In the order of the spend's limits. */
+  limits: LimitState[];
+  /** The reading's time, which a settlement must repeat. */
+  time: string;
+  /** Whether a refusal followed an attempt with an unknown outcome. If so, void the id. */
+  mayCount: boolean;
+}

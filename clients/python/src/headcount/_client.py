@@ -20,6 +20,7 @@ from ._readings import amounts
 from ._routes import Route
 from ._sender import Sender
 from ._session import with_one_token
+from ._spends import Spend
 from ._spool import Spool
 from ._spooled import SpoolSender
 from ._transport import Json, Transport
@@ -29,6 +30,7 @@ from ._types import (
     DeliveryError,
     Dimension,
     InexactError,
+    Limit,
     ListedReading,
     Lookup,
     Measure,
@@ -40,6 +42,7 @@ from ._types import (
     Order,
     ReadingLookup,
     RequestError,
+    SpendResult,
     Step,
     TenantCount,
     TotalMeasure,
@@ -161,14 +164,24 @@ def _voids(tenant: Name, ids: Name | Iterable[Name]) -> list[Row]:
     return [(name, id, None) for id in texts(ids)]
 
 
+def _check_time(time: datetime) -> None:
+    if not isinstance(time, datetime):
+        raise TypeError(f"time must be a datetime, not {type(time).__name__}")
+    if time.utcoffset() is None:
+        raise ValueError("time needs a time zone, as in datetime.now(timezone.utc)")
+
+
+def _item(tenant: Name, id: Name, time: datetime | None) -> tuple[str, str, datetime | None]:
+    if time is not None:
+        _check_time(time)
+    return text(tenant), text(id), time
+
+
 def _row(tenant: Name, id: Name, time: datetime | None) -> Row:
     if type(tenant) is not str or type(id) is not str:
         tenant, id = text(tenant), text(id)
     if time is not None:
-        if not isinstance(time, datetime):
-            raise TypeError(f"time must be a datetime, not {type(time).__name__}")
-        if time.utcoffset() is None:
-            raise ValueError("time needs a time zone, as in datetime.now(timezone.utc)")
+        _check_time(time)
     if len(tenant) + len(id) > ITEM_CHARS_MAX:
         error = RequestError("a tenant has at most 256 characters, and an id 512", 422)
         raise DeliveryError([failure((tenant, id, time), error)])
@@ -340,6 +353,28 @@ class Client(_Base):
         row = tenant, id, amounts(values, time, dimensions, revision)
         while has_room := self._sender.offer(row):
             self._sender.wait(has_room)
+
+    def spend(
+        self,
+        tenant: Name,
+        id: Name,
+        values: Mapping[str, Amount | None],
+        time: datetime | None = None,
+        dimensions: Mapping[str, Dimension] | None = None,
+        *,
+        limits: Iterable[Limit],
+        deadline: float | None = None,
+    ) -> SpendResult:
+        """Store a reading only if it fits 1 to 4 limits. A refusal is a result that is false.
+
+        The spend is sent at once, without a flush, and retried for at most `deadline` seconds. Raises `SpendError`
+        if there is no decision. If the result or error has `may_count`, or the call is cancelled, void the id.
+        """
+        self._sender.check_open()
+        spend = Spend(self._transport.session, _item(tenant, id, time), values, dimensions, limits)
+        end = Deadline(deadline)
+        with spend.reporting():
+            return spend.accept(self._transport.request("POST", "/spend", "limits", deadline=end, **spend.request))
 
     def void_readings(self, tenant: Name, ids: Name | Iterable[Name]) -> None:
         """Take the readings of one id or many out of all meters, whatever their revision. Raises as `void` does."""
@@ -647,6 +682,29 @@ class AsyncClient(_Base):
         row = tenant, id, amounts(values, time, dimensions, revision)
         while has_room := self._sender.offer(row):
             await self._sender.async_wait(has_room)
+
+    async def spend(
+        self,
+        tenant: Name,
+        id: Name,
+        values: Mapping[str, Amount | None],
+        time: datetime | None = None,
+        dimensions: Mapping[str, Dimension] | None = None,
+        *,
+        limits: Iterable[Limit],
+        deadline: float | None = None,
+    ) -> SpendResult:
+        """Store a reading only if it fits 1 to 4 limits. A refusal is a result that is false.
+
+        The spend is sent at once, without a flush, and retried for at most `deadline` seconds. Raises `SpendError`
+        if there is no decision. If the result or error has `may_count`, or the call is cancelled, void the id.
+        """
+        self._sender.check_open()
+        spend = Spend(self._transport.session, _item(tenant, id, time), values, dimensions, limits)
+        end = Deadline(deadline)
+        with spend.reporting():
+            answer = self._transport.arequest("POST", "/spend", "limits", deadline=end, **spend.request)
+            return spend.accept(await end.bound(answer))
 
     async def void_readings(self, tenant: Name, ids: Name | Iterable[Name]) -> None:
         """Take the readings of one id or many out of all meters, whatever their revision. Raises as `void` does."""

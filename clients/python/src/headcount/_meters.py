@@ -114,16 +114,20 @@ def selection(
     of: str | None = None,
     top: int | None = None,
 ) -> Json:
-    filters: list[str] = []
+    names = ",".join(map(_readings.name, [by] if isinstance(by, str) else by))
+    of = None if of is None else _readings.name(of)
+    size = {"limit": PAGE_SIZE_MAX if limit is None else limit} if top is None else {"top": top}
+    return {**period, "of": of, "by": names or None, "where": filters(where), **size}
+
+
+def filters(where: Where | None) -> list[str]:
+    result: list[str] = []
     for name, given in (where or {}).items():
         texts = [given] if isinstance(given, (str, bytes)) or not isinstance(given, Iterable) else list(given)
         if not texts:
             raise ValueError(f"where needs a value for {name!r}; without one it would select every reading")
-        filters += [f"{_readings.name(name)}:{_readings.dimension(name, it)}" for it in texts]
-    names = ",".join(map(_readings.name, [by] if isinstance(by, str) else by))
-    of = None if of is None else _readings.name(of)
-    size = {"limit": PAGE_SIZE_MAX if limit is None else limit} if top is None else {"top": top}
-    return {**period, "of": of, "by": names or None, "where": filters, **size}
+        result += [f"{_readings.name(name)}:{_readings.dimension(name, it)}" for it in texts]
+    return result
 
 
 def _check_meter(answer: Json, name: str) -> None:

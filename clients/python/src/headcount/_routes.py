@@ -47,6 +47,8 @@ def explain(path: str, status: int, detail: str) -> str:
         return "the release of the service has no rolling windows yet, so upgrade the service"
     if status == 400 and detail.startswith('Unknown parameter "top"'):
         return "the release of the service has no rankings yet, so upgrade the service"
+    if status == 404 and path == "/spend":
+        return f"spends need a single node of a release after 0.6: {detail}"
     feature = next((name for paths, name in FEATURES if paths.match(path)), None)
     if status == 404 and feature:
         return (

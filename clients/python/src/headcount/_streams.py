@@ -26,6 +26,8 @@ class Attempt:
     address: str | None = None
     # Those that it has waited for in vain.
     hung: list[str] = field(default_factory=list)
+    # Whether any bytes may have left.
+    has_written: bool = False
 
     @contextlib.contextmanager
     def connecting(self, address: str) -> Iterator[None]:
@@ -58,6 +60,7 @@ class Stream(httpcore.NetworkStream):
         return self._inner.read(max_bytes, _use(self.address).deadline.cap(timeout))
 
     def write(self, buffer: bytes, timeout: float | None = None) -> None:
+        current.get().has_written = True
         self._inner.write(buffer, _use(self.address).deadline.cap(timeout))
 
     def start_tls(
@@ -87,6 +90,7 @@ class AsyncStream(httpcore.AsyncNetworkStream):
         return await self._inner.read(max_bytes, _use(self.address).deadline.cap(timeout))
 
     async def write(self, buffer: bytes, timeout: float | None = None) -> None:
+        current.get().has_written = True
         await self._inner.write(buffer, _use(self.address).deadline.cap(timeout))
 
     async def start_tls(

@@ -14,6 +14,7 @@ import re
 import ssl
 import time
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
 from email.utils import mktime_tz, parsedate_tz
 from functools import partial
 from typing import Any, TypeVar
@@ -34,6 +35,7 @@ BACKOFF_MAX_S = 2.0
 # A longer `Retry-After`, such as that of a proxy's maintenance page, counts as this.
 RETRY_AFTER_MAX_S = 10.0
 PROBLEM_PREFIX = "urn:headcount:problem:"
+LIMIT_EXCEEDED = PROBLEM_PREFIX + "limit-exceeded"
 BASIC_CHALLENGE = re.compile(r"(?:\A|,)\s*basic(?:[\s,]|\Z)", re.IGNORECASE)
 PASSWORD_REQUIRED = (
     "a proxy in front of the service asks for basic authentication, and got no user and password that it accepts; "
@@ -42,6 +44,17 @@ PASSWORD_REQUIRED = (
 
 Json = dict[str, Any]
 T = TypeVar("T")
+
+
+@dataclass
+class Doubt:
+    """Whether a failed attempt of a request may have taken effect."""
+
+    exists: bool = False
+
+    def note(self, error: RequestError) -> None:
+        """Among responses, only the service's own 4xx proves that nothing was stored."""
+        self.exists |= error.foreign or (error.status or 0) >= 500
 
 
 class Transport:
@@ -81,6 +94,7 @@ class Transport:
         has_halves: bool = False,
         once: bool = False,
         deadline: Deadline = NO_DEADLINE,
+        doubt: Doubt | None = None,
         **request: Any,
     ) -> Json:
         """Return the answer, which has `field`.
@@ -100,19 +114,28 @@ class Transport:
             attempt = Attempt(deadline)
             try:
                 while outcome is None:
-                    with self._watching(node, attempt):
+                    with self._watching(node, attempt, doubt):
                         timed = self._timed(request, deadline)
                         outcome = pools[node].request(method, self.urls[node] + path, **timed)
             except (httpx.RequestError, httpx.InvalidURL) as error:
                 outcome = error
             if not isinstance(answer := _judge(path, field, outcome), RequestError):
                 return answer
+            if doubt:
+                doubt.note(answer)
             if has_halves and answer.status == 408:
                 raise answer
             self._note(errors, node, answer, max(backoff, _retry_after(outcome)))
 
     async def arequest(
-        self, method: str, path: str, field: str, *, deadline: Deadline = NO_DEADLINE, **request: Any
+        self,
+        method: str,
+        path: str,
+        field: str,
+        *,
+        deadline: Deadline = NO_DEADLINE,
+        doubt: Doubt | None = None,
+        **request: Any,
     ) -> Json:
         loop = asyncio.get_running_loop()
         if (pools := self._async_pools.get(loop)) is None:
@@ -127,13 +150,15 @@ class Transport:
             attempt = Attempt(deadline)
             try:
                 while outcome is None:
-                    with self._watching(node, attempt):
+                    with self._watching(node, attempt, doubt):
                         timed = self._timed(request, deadline)
                         outcome = await pools[node].request(method, self.urls[node] + path, **timed)
             except (httpx.RequestError, httpx.InvalidURL) as error:
                 outcome = error
             if not isinstance(answer := _judge(path, field, outcome), RequestError):
                 return answer
+            if doubt:
+                doubt.note(answer)
             self._note(errors, node, answer, max(backoff, _retry_after(outcome)))
 
     def prefer_next(self) -> None:
@@ -176,11 +201,17 @@ class Transport:
         return {**request, "timeout": httpx.Timeout(timeout, pool=deadline.cap(timeout))}
 
     @contextlib.contextmanager
-    def _watching(self, node: int, attempt: Attempt) -> Iterator[None]:
+    def _watching(self, node: int, attempt: Attempt, doubt: Doubt | None) -> Iterator[None]:
         """Surround a request. One that uses up its deadline sends the next elsewhere, but pauses nobody."""
         try:
             with self._addresses[node].watching(attempt):
-                yield
+                try:
+                    yield
+                except BaseException:
+                    # Noted here, because `watching` swallows a timeout to try the next address.
+                    if doubt and attempt.has_written:
+                        doubt.exists = True
+                    raise
         except BaseException as error:
             if attempt.deadline.is_within(0):
                 self._current = (node + 1) % len(self.urls)
@@ -245,14 +276,17 @@ def _judge(path: str, field: str, outcome: httpx.Response | Exception) -> Json |
         error.__cause__ = outcome
         return error
     body = _json(outcome)
-    if outcome.is_success and field in body:
+    if (outcome.is_success or body.get("type") == LIMIT_EXCEEDED) and field in body:
         return body
     detail = str(body.get("detail", f"{outcome.reason_phrase}, in a response that is not from Headcount"))
     is_foreign = not str(body.get("type")).startswith(PROBLEM_PREFIX)
     status = outcome.status_code
     if is_foreign and status == 401 and BASIC_CHALLENGE.search(outcome.headers.get("WWW-Authenticate", "")):
         detail = PASSWORD_REQUIRED
-    return RequestError(explain(path, status, detail), status, body.get("type"), foreign=is_foreign)
+    code = None
+    if path == "/spend" and not is_foreign and (invalid := body.get("errors")):
+        detail, code = invalid[0]["detail"], invalid[0].get("code")
+    return RequestError(explain(path, status, detail), status, body.get("type"), foreign=is_foreign, code=code)
 
 
 def is_astray(error: RequestError) -> bool:

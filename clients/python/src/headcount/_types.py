@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from datetime import datetime
+from datetime import date, datetime
 from decimal import Decimal
 from typing import Any, Literal, NamedTuple, SupportsIndex, Union
 from uuid import UUID
@@ -15,6 +15,7 @@ Step = Literal["15m", "hour", "day", "week", "month", "year"]
 Measure = Literal["distinct", "new"]
 MeterMeasure = Literal["sum", "count", "max", "latest", "distinct", "digest"]
 TotalMeasure = Literal["sum", "count"]
+LimitMeasure = Literal["sum", "count", "distinct"]
 Order = Literal["asc", "desc"]
 # A float stands for its `repr`, the shortest decimal that reads back as it.
 Amount = Union[Decimal, SupportsIndex, float, str]
@@ -201,6 +202,47 @@ class MeterTotal:
     warnings: list[str] = field(default_factory=list)
 
 
+@dataclass(frozen=True)
+class Limit:
+    """The greatest total that a spend may reach. The fields are as for `Client.meter`, but a missing end is open."""
+
+    meter: str
+    max: Amount
+    start: date | str | None = None
+    end: date | str | None = None
+    tz: str | None = None
+    measure: LimitMeasure = "sum"
+    of: str | None = None
+    where: Where | None = None
+
+
+@dataclass(frozen=True)
+class LimitState:
+    """A limit just after the decision. `remaining` is `max` minus `total`, and can be negative."""
+
+    total: Decimal
+    remaining: Decimal
+    # Whether this limit refused the spend.
+    exceeded: bool
+
+
+@dataclass(frozen=True)
+class SpendResult:
+    """The decision about a spend. It is true if the spend is admitted."""
+
+    admitted: bool
+    # Whether the reading counted already, perhaps through an earlier attempt of the same call.
+    repeat: bool
+    limits: list[LimitState]
+    # The reading's time, which a settlement must repeat.
+    time: datetime
+    # Whether a refusal followed an attempt with an unknown outcome. If so, void the id.
+    may_count: bool
+
+    def __bool__(self) -> bool:
+        return self.admitted
+
+
 class HeadcountError(Exception):
     """The base of this package's errors."""
 
@@ -237,6 +279,23 @@ class RequestError(HeadcountError):
 
     def __str__(self) -> str:
         return self.detail if self.status is None else f"{self.status}: {self.detail}"
+
+
+class SpendError(RequestError):
+    """A spend got no decision. `time` is the reading's time.
+
+    If `may_count` is true, an attempt had an unknown outcome. Void the id, unless you serve the request anyway.
+    """
+
+    def __init__(self, reason: RequestError, time: datetime, may_count: bool) -> None:
+        super().__init__(reason.detail, reason.status, reason.type, foreign=reason.foreign, code=reason.code)
+        self.args = (reason, time, may_count)
+        self.time = time
+        self.may_count = may_count
+
+    def __str__(self) -> str:
+        advice = " (the reading may count: void its id unless you serve the request)" if self.may_count else ""
+        return super().__str__() + advice
 
 
 class DeliveryError(HeadcountError):
