@@ -58,6 +58,11 @@ fn the_guide_to_forgetting_is_true() {
 }
 
 #[test]
+fn the_guide_to_limits_is_true() {
+    follow(include_str!("../../../docs/limits.md"));
+}
+
+#[test]
 fn the_guide_to_undoing_is_true() {
     follow(include_str!("../../../docs/undoing.md"));
 }
