@@ -2,9 +2,9 @@
 //!
 //! Invariant: both have the same code, which `clients/tests` checks and runs.
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
-use headcount_client::{Client, MeterRequest, Reading, UsageRequest};
+use headcount_client::{Client, Limit, MeterRequest, Reading, UsageRequest};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -42,9 +42,33 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let cost = client.meter("acme", &request).await?;
     assert_eq!(cost.groups[0].total.as_deref(), Some("0.0125"));
 
+    assert!(call_model(&client, "req-2").await?); // defined below
+    assert!(!call_model(&client, "req-3").await?);
+
     client.add("acme", "").await?;
     if let Err(error) = client.flush().await {
         assert_eq!(error.failures()[0].item.id, "");
     }
     Ok(())
+}
+
+async fn call_model(client: &Client, id: &str) -> Result<bool, Box<dyn std::error::Error>> {
+    let estimate = Reading::new("acme", id).value("tokens", 800);
+    let quota = Limit::sum("tokens", 1000).from("2025-05-01");
+    let client = client.with_deadline(Duration::from_secs(5));
+    let spent = client.spend(estimate, &[quota]).await;
+    let may_count = match &spent {
+        Ok(outcome) => outcome.may_count,
+        Err(error) => error.may_count,
+    };
+    if may_count {
+        client.void_readings("acme", [id]).await?; // or an unserved request may be billed
+    }
+    let outcome = spent?;
+    if outcome.admitted {
+        // Serve the request, then settle with the real amount.
+        let used = outcome.reading.value("tokens", 640).revision(1);
+        client.add_reading(used).await?;
+    }
+    Ok(outcome.admitted)
 }

@@ -181,7 +181,7 @@ impl PublicClient {
     }
 }
 
-fn may_count(answer: &Answer) -> bool {
+pub(super) fn may_count(answer: &Answer) -> bool {
     let problem: serde_json::Value = serde_json::from_slice(&answer.body).unwrap_or_default();
     let kind = problem["type"]
         .as_str()

@@ -9,6 +9,7 @@ mod rankings;
 mod reading_list;
 mod reads;
 mod session;
+mod spend;
 mod taking_back;
 mod transport;
 mod types;
@@ -49,7 +50,7 @@ use types::Entry;
 #[derive(Clone)]
 pub struct Client {
     queue: Arc<Queue>,
-    /// How long a read may take.
+    /// How long a read or a spend may take.
     deadline: Option<Duration>,
     /// Whether a read flushes first.
     flushes: bool,
@@ -81,7 +82,8 @@ impl Client {
     }
 
     /// Returns a clone whose reads end with [`ReadError::Deadline`] after this time, with their
-    /// flush and all retries. In a list, that holds for each call of `next_page`.
+    /// flush and all retries. In a list, that holds for each call of `next_page`. The deadline
+    /// also limits a [`spend`](Self::spend).
     ///
     /// ```
     /// # #[tokio::main]

@@ -50,6 +50,11 @@ impl Transport {
         self.coordinators.lock().prefer_next();
     }
 
+    /// The retries of a request that begins now.
+    pub(super) fn retries(&self) -> Retries {
+        Retries::over(Arc::clone(&self.coordinators), self.options.retry_for)
+    }
+
     pub(super) async fn request<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -65,7 +70,7 @@ impl Transport {
         path: &str,
         build: impl Fn(&reqwest::Client, Url) -> RequestBuilder,
     ) -> Result<T, ClientError> {
-        let mut retries = Retries::over(Arc::clone(&self.coordinators), self.options.retry_for);
+        let mut retries = self.retries();
         let mut delay = retries.choose(Instant::now())?;
         loop {
             if !delay.is_zero() {
@@ -85,7 +90,7 @@ impl Transport {
 }
 
 /// Removes the advice for commands: this client does not read `HEADCOUNT_KEY`.
-fn without_remedy(mut error: ClientError) -> ClientError {
+pub(super) fn without_remedy(mut error: ClientError) -> ClientError {
     if let ClientError::Refused { status, detail, .. } = &mut error
         && let Some(rest) = detail.strip_suffix(&ClientError::with_remedy(*status, String::new()))
     {

@@ -1,0 +1,146 @@
+//! Sends a spend until it is decided, or its deadline has passed.
+//!
+//! Invariant: every attempt sends the same bytes, and only an admission clears the doubt that an
+//! attempt with an unknown outcome leaves.
+
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use reqwest::header::CONTENT_TYPE;
+use tokio::time::{Instant, sleep};
+
+use super::Client;
+use super::transport::{Transport, without_remedy};
+use crate::error::{ClientError, no_answer};
+use crate::post::may_count;
+use crate::public::{PublicClient, endpoint};
+use crate::reading::Reading;
+use crate::spend::{Decision, Limit, SpendError, SpendOutcome, decode, encode};
+
+impl Client {
+    /// Stores a reading only if it fits 1 to 4 limits. A refusal is an `Ok` that is not `admitted`.
+    ///
+    /// A reading without a time gets the present time, once for all attempts. Retries end after
+    /// [`retry_for`](crate::Options::retry_for), and [`with_deadline`](Self::with_deadline) limits
+    /// the whole call. The reading of a cancelled call may count.
+    ///
+    /// A spend is never queued and does not flush, so its limits do not count queued readings.
+    ///
+    /// ```
+    /// # #[tokio::main]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let service = headcount_testkit::node::Node::start(&[]);
+    /// # let client = headcount_client::Client::new(service.url())?;
+    /// use headcount_client::{Limit, Reading};
+    ///
+    /// let quota = [Limit::sum("tokens", 1000)];
+    /// let request = |id| Reading::new("acme", id).value("tokens", 800);
+    /// assert!(client.spend(request("req-1"), &quota).await?.admitted);
+    /// assert!(!client.spend(request("req-2"), &quota).await?.admitted);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// The spend is invalid, its id is used, or no decision came in time. Check
+    /// [`SpendError::may_count`].
+    pub async fn spend(
+        &self,
+        mut reading: Reading,
+        limits: &[Limit],
+    ) -> Result<SpendOutcome, SpendError> {
+        let mut attempts = Attempts {
+            transport: &self.queue.transport,
+            may_count: false,
+        };
+        let deadline = self.deadline.unwrap_or(Duration::MAX);
+        let prepared = reading.prepare(SystemTime::now());
+        let decided = match prepared.and_then(|()| encode(&reading, limits)) {
+            Ok(body) => attempts.until_decided(body, deadline).await,
+            Err(detail) => Err(ClientError::Refused {
+                status: 422,
+                detail,
+                item_errors: Vec::new(),
+            }),
+        };
+        let may_count = attempts.may_count;
+        match decided {
+            Ok(Decision::Admitted(admission)) => Ok(SpendOutcome {
+                admitted: true,
+                repeat: admission.repeat,
+                may_count: false,
+                limits: admission.limits,
+                reading,
+            }),
+            Ok(Decision::Refused(limits)) => Ok(SpendOutcome {
+                admitted: false,
+                repeat: false,
+                may_count,
+                limits,
+                reading,
+            }),
+            Err(error) => Err(SpendError {
+                error: without_remedy(error),
+                may_count,
+                reading: Box::new(reading),
+            }),
+        }
+    }
+}
+
+/// The attempts of one spend.
+struct Attempts<'t> {
+    transport: &'t Transport,
+    /// Whether any attempt may have stored the reading.
+    may_count: bool,
+}
+
+impl Attempts<'_> {
+    async fn until_decided(
+        &mut self,
+        body: Bytes,
+        deadline: Duration,
+    ) -> Result<Decision, ClientError> {
+        let (transport, begun) = (self.transport, Instant::now());
+        let left = || deadline.saturating_sub(begun.elapsed());
+        let mut retries = transport.retries();
+        let mut delay = retries.choose(begun)?;
+        let mut error = ClientError::NoAnswer("no attempt fitted into the deadline".to_owned());
+        while delay < left() {
+            if !delay.is_zero() {
+                sleep(delay).await;
+            }
+            let node = &transport.nodes[retries.node];
+            let timeout = transport.options.timeout.min(left());
+            error = match self.send(node, body.clone(), timeout).await {
+                Ok(decision) => return Ok(decision),
+                Err(error) => error,
+            };
+            delay = retries.after(error.clone())?;
+        }
+        Err(error)
+    }
+
+    async fn send(
+        &mut self,
+        node: &PublicClient,
+        body: Bytes,
+        timeout: Duration,
+    ) -> Result<Decision, ClientError> {
+        let session = &self.transport.session;
+        let held = session.lock().held();
+        let request = held.add_to(node.http.post(endpoint(&node.base, "spend")?));
+        let request = request.header(CONTENT_TYPE, "application/json").body(body);
+        let answer = node.send(request.timeout(timeout)).await.map_err(|error| {
+            self.may_count |= !error.is_connect();
+            no_answer(&error)
+        })?;
+        // Unlike for a post, no type of 503 promises that nothing was stored.
+        self.may_count |= answer.status.is_server_error() || may_count(&answer);
+        let decision = decode(&answer)?;
+        if let Decision::Admitted(admission) = &decision {
+            let (token, after) = (admission.token.clone(), admission.after.clone());
+            session.lock().record(&held, token, after);
+        }
+        Ok(decision)
+    }
+}
