@@ -17,13 +17,12 @@ use headcount_runtime::clock::now_ms;
 use tokio::sync::oneshot;
 use tracing_subscriber::EnvFilter;
 
-use crate::cli::{self, ClusterCommand, Command, Demo, DemoArgs, DemoError, ErrorFormat};
+use crate::cli::{
+    self, ClusterCommand, Command, Demo, DemoArgs, DemoError, EXIT_USAGE, ErrorFormat,
+};
 use crate::config::{CommonArgs, Reload, SecretArgs, ServeArgs, TlsArgs, has_credentials};
 use crate::node::{self, Listening, NodeError};
 use crate::telemetry::{self, LogLine};
-
-/// Exit status for an invalid command line or setting.
-const EXIT_USAGE: u8 = 2;
 
 /// Whether this build is of the profile `dev`, as that of a plain `cargo run`.
 const IS_UNOPTIMIZED: bool = cfg!(debug_assertions);
@@ -95,6 +94,7 @@ async fn execute(command: Command, format: ErrorFormat) -> ExitCode {
         Command::SkipPoison(args) => asked(cli::skip_poison(&args).await, format),
         Command::RemakeQueue(args) => asked(cli::remake_queue(&args).await, format),
         Command::Add(args) => asked(cli::add(&args).await, format),
+        Command::Spend(args) => cli::spend(&args, format).await.into(),
         Command::Count(args) => asked(cli::count(args).await, format),
         Command::Tenants(args) => asked(cli::tenants(&args).await, format),
         Command::Export(args) => asked(cli::export(&args).await, format),

@@ -19,6 +19,7 @@ use super::operator_args::{
 };
 use super::placement::PlacementCommand;
 use super::readings::ReadingsArgs;
+use super::spend::SpendArgs;
 use super::taking_back::{EraseArgs, PurgeArgs, VoidArgs};
 use super::usage::{CohortsArgs, UsageArgs};
 use crate::config::{CoordinatorArgs, CounterArgs, InvalidSetting, ServeArgs, StoreArgs};
@@ -101,6 +102,28 @@ Count an id as seen now, for headcount usage:
 Put -- before a tenant or id that may begin with a hyphen:
   headcount add -- asd -x7")]
     Add(AddArgs),
+    /// Store a reading only if it fits its limits; safe to run again.
+    ///
+    /// Concurrent spends cannot exceed a limit together. Limits are not stored, so pass them each
+    /// time. Other readings count towards limits, but are never checked. Only a single node takes
+    /// spends, and the API key needs the write and read scopes.
+    ///
+    /// The exit status is 0 if the reading is admitted, and 3 if a limit refuses it. Status 4 means
+    /// that the reading may count, as after a lost response: unless a repeat is admitted, void the
+    /// id with `headcount void --readings`. After an error with status 1 or 2, nothing was stored.
+    #[command(after_help = "\
+Spend 800 of May's 1,000 tokens:
+  headcount spend acme req-1 tokens=800 --time 2025-05-14T09:00:00Z \\
+    --limit meter=tokens,max=1000,from=2025-05-01,to=2025-06-01
+
+Allow five users, and 100 calls for each user:
+  headcount spend acme req-2 calls=1 --dimension user=ann \\
+    --limit meter=calls,max=5,measure=distinct,of=user --limit meter=calls,max=100,per=user
+
+Prepay 50 credits, then use some. Put -- before a tenant or id that may begin with a hyphen:
+  headcount spend --limit meter=credits,max=0 -- acme payment-1 credits=-50
+  headcount spend --limit meter=credits,max=0 -- acme req-3 credits=0.25")]
+    Spend(SpendArgs),
     /// Print the number of distinct ids of one or more tenants.
     Count(CountArgs),
     /// List the tenants with their counts, ordered by name.

@@ -7,6 +7,9 @@ use super::print::{print_aside, print_error, print_json_error};
 use crate::config::Sources;
 use crate::telemetry::LogLine;
 
+/// Exit status for an invalid command line or setting.
+pub(crate) const EXIT_USAGE: u8 = 2;
+
 /// Format of errors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ErrorFormat {

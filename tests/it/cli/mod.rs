@@ -17,6 +17,7 @@ pub(crate) mod manuals;
 pub(crate) mod pid_1;
 pub(crate) mod readings;
 pub(crate) mod refusals;
+pub(crate) mod spend;
 pub(crate) mod taking_back;
 pub(crate) mod terminal;
 pub(crate) mod usage;
@@ -357,8 +358,9 @@ async fn a_url_needs_no_scheme() {
 }
 
 /// Commands that send an API key.
-const CLIENTS: [&str; 4] = [
+const CLIENTS: [&str; 5] = [
     "count a",
+    "spend a 1 m=1 --limit meter=m,max=1",
     "status",
     "load -",
     "bench --requests 1 --connections 1 --warmup-s 0",
