@@ -7,6 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use headcount_model::{Decimal, ItemHash, Labels, TenantName, Version, VersionParts, names_in};
 
+/// The approximate memory of a spend, a scope or a filter's set, each with its names.
+const PART_BYTES: usize = 512;
+/// The approximate memory of a filter's value, without its text.
+const VALUE_BYTES: usize = 64;
+
 /// What a limit adds up.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
@@ -88,6 +93,13 @@ impl Scope {
         }
     }
 
+    /// The approximate memory of the scope.
+    pub(super) fn bytes(&self) -> usize {
+        let values = self.filter.values().flatten();
+        let values: usize = values.map(|text| VALUE_BYTES + text.len()).sum();
+        (1 + self.filter.len()) * PART_BYTES + values
+    }
+
     /// For a distinct count in which `reading` counts: the number of readings with the same value.
     /// The value is new if that total is 0.
     pub(super) fn occurrences(&self, reading: VersionParts<'_>) -> Option<Self> {
@@ -152,16 +164,7 @@ impl Spend {
 
     /// The approximate memory of the spend while it waits.
     pub(super) fn bytes(&self) -> usize {
-        /// The spend itself, a limit, or a filter's set, each with its names.
-        const PART_BYTES: usize = 512;
-        /// A filter's value, without its text.
-        const VALUE_BYTES: usize = 64;
-        let filters = self
-            .limits
-            .iter()
-            .flat_map(|limit| limit.scope.filter.values());
-        let parts = 1 + self.limits.len() + filters.clone().count();
-        let values: usize = filters.flatten().map(|text| VALUE_BYTES + text.len()).sum();
-        parts * PART_BYTES + values + self.id.len() + self.version.as_str().len()
+        let limits: usize = self.limits.iter().map(|limit| limit.scope.bytes()).sum();
+        PART_BYTES + limits + self.id.len() + self.version.as_str().len()
     }
 }

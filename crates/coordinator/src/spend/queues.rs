@@ -22,6 +22,8 @@ use headcount_model::TenantName;
 
 /// The most spends of one tenant that wait for a turn.
 pub(super) const WAITING_MAX: usize = 1_024;
+/// The most memory of these spends, so that one tenant cannot use up the budget of all posts.
+const WAITING_BYTES_MAX: usize = 8 << 20;
 /// The most spends of a turn. Each admitted reading is compared with each total of the turn.
 const TURN_SPENDS_MAX: usize = 128;
 
@@ -29,6 +31,7 @@ type Outcome<B> = Result<Decided, SpendError<<B as Backend>::Error>>;
 
 struct Waiting<B: Backend> {
     spend: Spend,
+    bytes: usize,
     backend: B,
     /// Counts the spend as a waiting post, until the turn's append takes over.
     ticket: Option<Ticket>,
@@ -69,13 +72,13 @@ impl<B: Backend> Spends<B> {
         let writer = &parts[usize::from(spend.hash.0[0]) % parts.len()]
             .inner
             .writer;
-        let ticket = writer
-            .admission()
-            .and_then(|to| Ticket::new(to, spend.bytes()));
+        let bytes = spend.bytes();
+        let ticket = writer.admission().and_then(|to| Ticket::new(to, bytes));
         let (ticket, (done, decided)) =
             (Some(ticket.map_err(SpendError::Write)?), oneshot::channel());
         self.enqueue(Waiting {
             spend,
+            bytes,
             backend,
             ticket,
             done,
@@ -89,7 +92,7 @@ impl<B: Backend> Spends<B> {
 
     fn enqueue(self: &Arc<Self>, waiting: Waiting<B>) -> Result<(), WriteError> {
         match self.queues.lock().entry(waiting.spend.tenant.clone()) {
-            Entry::Occupied(queue) if queue.get().len() >= WAITING_MAX => {
+            Entry::Occupied(queue) if is_full(queue.get()) => {
                 return Err(WriteError::Overloaded);
             }
             Entry::Occupied(mut queue) => queue.get_mut().push_back(waiting),
@@ -173,6 +176,11 @@ impl<B: Backend> Spends<B> {
     pub(super) fn tenants(&self) -> usize {
         self.queues.lock().len()
     }
+}
+
+fn is_full<B: Backend>(queue: &VecDeque<Waiting<B>>) -> bool {
+    let bytes: usize = queue.iter().map(|waiting| waiting.bytes).sum();
+    queue.len() >= WAITING_MAX || bytes >= WAITING_BYTES_MAX
 }
 
 fn spends_of<B: Backend>(waiting: &[Waiting<B>]) -> Vec<&Spend> {

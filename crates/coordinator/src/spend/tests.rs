@@ -349,3 +349,36 @@ async fn a_full_queue_rejects_further_spends() {
     let errors: Vec<_> = later.into_iter().filter_map(Result::err).collect();
     assert_eq!(errors, [SpendError::Write(WriteError::Overloaded)]);
 }
+
+/// A spend with a limit of seats, in a period that ends at `to_ms`, with this many filters.
+fn seat(user: u64, to_ms: u64, filters: usize) -> Spend {
+    let filter = (0..filters).map(|at| (format!("d{at}"), [String::new()].into()));
+    let measure = LimitMeasure::Distinct("user".into());
+    let scope = Scope::new("m".into(), measure, [0, to_ms], filter.collect());
+    let version = Version::new(
+        (0, 1),
+        &mut [("m", 1.into())],
+        &mut [("user", user.to_string())],
+    );
+    let limits = vec![Limit::new(scope, 1.into())];
+    Spend::new(tenant(), user.to_string(), version.expect("valid"), limits)
+}
+
+#[test]
+fn different_seat_limits_are_not_multiplied_by_a_whole_turn() {
+    let fitting = |spend: fn(u64) -> Spend| {
+        let spends: Vec<_> = (0..128).map(spend).collect();
+        turn::fitting(&spends.iter().collect::<Vec<_>>())
+    };
+    assert_eq!(fitting(|user| seat(user, 9, 0)), 128);
+    assert!(fitting(|user| seat(user, 9 + user, 0)) < 32);
+    assert_eq!(fitting(|user| seat(user, 9, 1_000)), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_spends_fill_their_queue_before_the_budget_of_all_posts() {
+    let node = Node::new(1);
+    let decided = join_all((0..20).map(|user| node.decide(seat(user, 9, 1_000)))).await;
+    assert!(decided[..10].iter().all(Result::is_ok));
+    assert_eq!(decided[19], Err(SpendError::Write(WriteError::Overloaded)));
+}

@@ -6,7 +6,7 @@
 use std::collections::{BTreeSet, HashSet};
 
 use super::decide::{Decision, State, Verdict, scopes_of};
-use super::limit::Spend;
+use super::limit::{LimitMeasure, Spend};
 use super::reads::{self, TotalsRead};
 use crate::{Read, Receipt, WriteError};
 use headcount_model::{
@@ -16,6 +16,8 @@ use headcount_model::{
 /// The most reads of totals in a turn of several spends. Reads run one after the other, so that an
 /// expensive tenant holds only one of the permits that it shares with other tenants.
 const READS_MAX: usize = 16;
+/// The most memory for the scopes of a turn of several spends. It also bounds the time of planning.
+const SCOPES_BYTES_MAX: usize = 512 << 10;
 
 /// Reads and writes on behalf of one caller. A turn uses the backend of its oldest spend.
 pub trait Backend: Send + Sync + 'static {
@@ -58,8 +60,25 @@ pub struct Decided {
     pub token: Token,
 }
 
+/// How many of the oldest `spends` fit into [`SCOPES_BYTES_MAX`]; at least one. Each distinct count
+/// needs a further scope for each spend of the turn.
+pub(super) fn fitting(spends: &[&Spend]) -> usize {
+    let (mut distinct, mut distinct_bytes, mut own_bytes) = (BTreeSet::new(), 0, 0);
+    let fits = spends.iter().zip(1..).take_while(|&(spend, count)| {
+        for scope in spend.limits.iter().map(|limit| &limit.scope) {
+            if matches!(scope.measure, LimitMeasure::Distinct(_)) && distinct.insert(scope) {
+                distinct_bytes += scope.bytes();
+            }
+        }
+        own_bytes += spend.bytes();
+        own_bytes + count * distinct_bytes <= SCOPES_BYTES_MAX
+    });
+    fits.count().max(1)
+}
+
 /// How many of the oldest `spends` share a turn, and the reads of their totals.
 pub(super) fn plan(mut spends: &[&Spend]) -> (usize, Vec<TotalsRead>) {
+    spends = &spends[..fitting(spends)];
     loop {
         let reads = reads::plan(&scopes_of(spends));
         if reads.len() <= READS_MAX || spends.len() == 1 {

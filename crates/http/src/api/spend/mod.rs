@@ -26,6 +26,7 @@ use crate::request::grant::{Grant, unauthorized};
 use crate::request::held_tokens::HeldTokens;
 use crate::request::params::QueryParams;
 use crate::response::json;
+use headcount_coordinator::WriteError;
 use headcount_coordinator::spend::{Decided, SpendError, Spends, Verdict};
 use headcount_parse::{Findings, ItemError};
 use headcount_telemetry as telemetry;
@@ -152,6 +153,10 @@ async fn post_spend(
 
 fn undecided(error: SpendError<Problem>) -> Problem {
     match error {
+        SpendError::Write(WriteError::TimedOut) => Problem::outcome_unknown(
+            "The reading may count or not: reading this tenant's totals, or the commit, took too \
+             long. Resend the request; no reading counts twice.",
+        ),
         SpendError::Write(error) => error.into(),
         SpendError::Read(problem) if problem.status() >= 500 => problem,
         // The limit that cannot be read may belong to another spend of the turn.
