@@ -29,6 +29,7 @@ mod plan;
 mod readings;
 pub mod samples;
 mod sightings;
+pub mod spends;
 mod usage;
 mod violation;
 
