@@ -296,10 +296,14 @@ def clickhouse(options: argparse.Namespace) -> Figures:
     return figures | in_sql(run, "readings final", f"intDiv(time, {DAY})", options)
 
 
+def postgres_programs() -> Path:
+    return max(Path("/usr/lib/postgresql").glob("*/bin"), key=lambda it: float(it.parent.name))
+
+
 @contextlib.contextmanager
 def psql() -> Iterator[Callable[[str], str]]:
     """A PostgreSQL of its own, and a function that runs a statement in one session."""
-    programs = max(Path("/usr/lib/postgresql").glob("*/bin"), key=lambda it: float(it.parent.name))
+    programs = postgres_programs()
     # The server refuses to run as root.
     user = "postgres" if os.getuid() == 0 else None
     if user:
