@@ -36,6 +36,7 @@ fn homes(task: Task) -> &'static [&'static str] {
         Task::StartupRead
         | Task::Maintenance
         | Task::LogState
+        | Task::SpendLock
         | Task::BrokerWatch
         | Task::QueryBatcher
         | Task::Announcer

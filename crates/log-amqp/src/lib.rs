@@ -14,6 +14,7 @@
 //! | `discovery` | [`Presence`]: sending, receiving and verifying announcements |
 //! | `consume` | [`AmqpDeliveries`] and the startup protocol of a counter |
 //! | `publish` | [`AmqpLog`] |
+//! | `spend_lock` | [`SpendLock`] |
 //! | `admin` | operations run by an operator, a retiring replica or a restore |
 //! | `management` | a client of RabbitMQ's management API |
 
@@ -29,6 +30,7 @@ pub mod management;
 mod options;
 mod peers;
 mod publish;
+mod spend_lock;
 
 pub use admin::barrier::publish_barrier;
 pub use admin::operator::{
@@ -54,3 +56,4 @@ pub use peers::{
 };
 pub use publish::publisher::AmqpLog;
 pub use publish::state::{AmqpRole, LogStatus, Rename};
+pub use spend_lock::SpendLock;

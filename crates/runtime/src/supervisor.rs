@@ -99,6 +99,8 @@ tasks! {
     PublisherLink = "publisher-link",
     /// Declares what publishing requires, and monitors the queues.
     QueueMonitor = "queue-monitor",
+    /// Takes, confirms and releases the lock that allows a coordinator to decide spends.
+    SpendLock = "spend-lock",
     /// Consumes a counter's queues.
     Session = "session",
     /// Acknowledges batches that a counter has committed.
@@ -243,6 +245,16 @@ impl Supervisor {
     pub fn going_down(&self) {
         self.state
             .send_if_modified(|state| !std::mem::replace(&mut state.going_down, true));
+    }
+
+    /// Resolves once the shutdown has begun.
+    pub async fn wait_for_shutdown(&self) {
+        // Does not fail, because `self` holds the sender.
+        let _ = self
+            .state
+            .subscribe()
+            .wait_for(|state| state.going_down)
+            .await;
     }
 
     /// The first unexpected end of a task, if there was one.

@@ -101,6 +101,10 @@ impl Names {
         format!("{}.founding-lock", self.prefix)
     }
 
+    pub(crate) fn spend_lock(&self) -> String {
+        format!("{}.spend-lock", self.prefix)
+    }
+
     pub(crate) fn marker(&self, marker: &Marker) -> String {
         let prefix = &self.prefix;
         match marker {

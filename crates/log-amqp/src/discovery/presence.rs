@@ -15,7 +15,7 @@ use lapin::types::ShortString;
 use lapin::{Channel, Consumer};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::{Instant, MissedTickBehavior, sleep};
 
 use super::signing::{scope, signature, signed};
 use super::subscription::{stay_bound, subscribe};
@@ -41,6 +41,11 @@ pub struct Presence {
     /// When the current subscription began; `None` while unsubscribed.
     listening: watch::Receiver<Option<Instant>>,
     tasks: Vec<JoinHandle<()>>,
+    pub(crate) options: Arc<AmqpOptions>,
+    /// This process's incarnation id; `None` if it only listens.
+    pub(crate) life: Option<u64>,
+    /// Until when this node announces the spend lock. A notification causes an announcement.
+    pub(crate) spend_claim: watch::Sender<Option<Instant>>,
 }
 
 impl Presence {
@@ -60,6 +65,7 @@ impl Presence {
             node,
             announce,
             heard_peers,
+            spend_claim: presence.spend_claim.subscribe(),
         };
         let announcing = announce_always(options, announcer);
         let announcing = supervisor.spawn(Task::Announcer, announcing);
@@ -94,12 +100,16 @@ impl Presence {
             own,
             all,
         };
-        let tasks = vec![supervisor.spawn(Task::Listener, listen(options, recorder, ready))];
+        let listener = listen(Arc::clone(&options), recorder, ready);
+        let tasks = vec![supervisor.spawn(Task::Listener, listener)];
         let presence = Self {
             nodes,
             everybody,
             listening,
             tasks,
+            options,
+            life,
+            spend_claim: watch::Sender::default(),
         };
         (presence, heard_peers)
     }
@@ -153,6 +163,7 @@ struct Announcer {
     node: String,
     announce: Arc<dyn Fn() -> Announcement + Send + Sync>,
     heard_peers: HeardPeers,
+    spend_claim: watch::Receiver<Option<Instant>>,
 }
 
 async fn announce_always(options: Arc<AmqpOptions>, mut announcer: Announcer) -> Infallible {
@@ -193,7 +204,7 @@ impl Announcer {
         loop {
             tokio::select! {
                 _ = ticks.tick() => {}
-                () = self.wait_for_new_peer() => {}
+                () = self.wait_for_news() => {}
             }
             if let Some(bytes) = self.next_message(&broker.options) {
                 publish(broker, &channel, &bytes, dialer).await?;
@@ -201,18 +212,22 @@ impl Announcer {
         }
     }
 
-    /// Resolves shortly after a new node is first heard. Announcing right away lets that node
-    /// verify this one without waiting for a full interval.
-    async fn wait_for_new_peer(&mut self) {
-        if self.heard_peers.heard.changed().await.is_err() {
-            pending::<()>().await;
+    /// Resolves when the spend lock is taken or lost, and shortly after a new node is first heard.
+    /// Announcing right away lets that node verify this one without waiting for a full interval.
+    async fn wait_for_news(&mut self) {
+        tokio::select! {
+            biased;
+            Ok(()) = self.spend_claim.changed() => {}
+            Ok(()) = self.heard_peers.heard.changed() => sleep(INTRODUCTION_DELAY).await,
+            else => pending().await,
         }
-        tokio::time::sleep(INTRODUCTION_DELAY).await;
     }
 
     /// The next announcement.
     fn next_message(&mut self, options: &AmqpOptions) -> Option<Vec<u8>> {
         let mut announcement = (self.announce)();
+        let claim = *self.spend_claim.borrow_and_update();
+        announcement.holds_spend_lock |= claim.is_some_and(|until| Instant::now() < until);
         if let Some(secret) = &options.secret {
             let number = &self.heard_peers.number;
             announcement.number = number.fetch_add(1, Ordering::Relaxed) + 1;
@@ -390,7 +405,7 @@ pub(crate) fn has_coordinator(nodes: &Arc<Nodes>) -> bool {
 /// should then try another address, where the counter names needed to locate the cluster may be
 /// announced.
 pub(super) async fn hears_no_coordinator(mut broker: Broker, nodes: watch::Receiver<Arc<Nodes>>) {
-    tokio::time::sleep(broker.options.presence_interval * LISTEN_INTERVALS).await;
+    sleep(broker.options.presence_interval * LISTEN_INTERVALS).await;
     let stays = broker.options.urls.len() < 2
         || has_coordinator(&nodes.borrow())
         || cluster_probe::has_witness(&mut broker).await

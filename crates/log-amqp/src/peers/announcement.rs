@@ -94,6 +94,9 @@ pub struct Announcement {
     /// A counter's own service claim, or the claims that a coordinator relays from all partitions.
     #[serde(skip_serializing_if = "is_default")]
     pub services: Vec<ServiceClaim>,
+    /// Whether a coordinator holds the [lock](crate::SpendLock) for deciding spends.
+    #[serde(skip_serializing_if = "is_default")]
+    pub holds_spend_lock: bool,
     /// A sequence number that increases with each announcement of an incarnation.
     #[serde(skip_serializing_if = "is_default")]
     pub number: u64,
