@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use futures_util::stream;
+use futures_util::{FutureExt, stream};
 
 use super::broker_watch::BrokerWatch;
 use super::cluster::{amqp_options, announcement, conflict, connect};
@@ -22,6 +22,7 @@ use headcount_http::{self as http, App, Backups};
 use headcount_keys::KeyFile;
 use headcount_log_amqp::{AmqpOptions, Announcement, Role};
 use headcount_model::Epoch;
+use headcount_rpc_client::SpendClient;
 use headcount_runtime::supervisor::{Supervisor, Task};
 
 const KEYS_NEED_A_SECRET: &str = "it needs cluster-secret-file: without it, everybody who reaches \
@@ -45,13 +46,11 @@ pub async fn coordinator(
     } = Lifecycle::open(&config.common, config.api.access(), 0, reload).await?;
     let file = config.api.keys.keys_file.clone().map(KeyFile::new);
     let keys = open_keys(&config.api, file, &address, &supervisor)?;
-    let secret = config.cluster.secret.cluster_secret_file.clone();
-    if keys.are_needed() && secret.is_none() {
+    if keys.are_needed() && config.cluster.secret.cluster_secret_file.is_none() {
         let (key, detail) = ("keys-file", KEYS_NEED_A_SECRET.to_owned());
         return Err(NodeError::Setting { key, detail });
     }
     let amqp = amqp_options(&config.cluster, &supervisor);
-    let health = amqp.health.clone();
     let Some(divided) = server.before(division(&config, &amqp)).await else {
         return end(&supervisor, None);
     };
@@ -62,15 +61,8 @@ pub async fn coordinator(
     let coordinator = partitioned(nodes.iter().map(|node| node.coordinator.clone()).collect())?;
     let conflicts = Vec::from_iter(nodes.iter_mut().filter_map(|node| node.conflicts.take()));
 
-    let app = App::new(coordinator.clone(), config.api.http(), metrics)
-        .with_dated_items(config.api.date_items)
-        .with_reading_ids(config.api.reading_ids == crate::config::ReadingIds::Text)
-        .with_keys(keys)
-        .with_certificate(certificate)
-        .with_caveat(amqp.queue_type.caveat())
-        .with_refusal(move || health.error())
-        .with_backups(Backups::of_cluster(coordinator.clone(), secret.clone()))
-        .with_loss_acceptance(secret);
+    let app = app(&config, &coordinator, &nodes[0], &amqp, metrics)?;
+    let app = app.with_keys(keys).with_certificate(certificate);
     tracing::info!(%address, %epoch, "coordinator ready");
     listening(Listening::Coordinator { address });
     let changes = stream::unfold(changes, async |mut changes| {
@@ -85,14 +77,37 @@ pub async fn coordinator(
             never = follow_changes(&nodes, &parts, changes, &amqp) => match never {},
         }
     };
+    // Other coordinators cannot connect during the drain, so the lock must not wait for its end.
+    let close_spends = app.close_spends();
+    let handover = supervisor.wait_for_shutdown().then(|()| close_spends);
     let routes = http::routes(app);
     supervisor.spawn(Task::Dashboard, routes.record());
-    let failure = server.run(routes, failed, || coordinator.close()).await;
+    let (failure, ()) = tokio::join!(server.run(routes, failed, || coordinator.close()), handover);
     // Request bodies in flight have been received.
     coordinator.close();
     let ended = end(&supervisor, failure);
     drop(nodes);
     ended
+}
+
+/// The state of the HTTP handlers. `first` is the node of partition 0.
+fn app(
+    config: &CoordinatorArgs,
+    coordinator: &PartitionedCoordinator,
+    first: &CoordinatorNode,
+    amqp: &AmqpOptions,
+    metrics: Box<dyn Fn() -> String + Send + Sync>,
+) -> Result<App, NodeError> {
+    let (secret, health) = (amqp.secret.clone(), amqp.health.clone());
+    let forwarder = SpendClient::new(secret.clone(), config.cluster.tls_ca_file.as_deref())?;
+    Ok(App::new(coordinator.clone(), config.api.http(), metrics)
+        .with_dated_items(config.api.date_items)
+        .with_reading_ids(config.api.reading_ids == crate::config::ReadingIds::Text)
+        .with_caveat(amqp.queue_type.caveat())
+        .with_refusal(move || health.error())
+        .with_spend_lock(first.spend_lock(), Arc::new(forwarder), secret.clone())
+        .with_backups(Backups::of_cluster(coordinator.clone(), secret.clone()))
+        .with_loss_acceptance(secret))
 }
 
 /// How the cluster is divided. A coordinator that has its counters may have to bootstrap it on a

@@ -66,19 +66,6 @@ async fn events_and_readings_survive_a_kill_and_a_lost_disk_in_partitions() {
     let ranked = cluster.get(0, &format!("{sum}&by=model&top=1")).await.json;
     assert_eq!(total["total"], billed.to_string());
     assert_eq!(total["groups"], ranked["groups"]);
-    // Coordinators that each decided spends on their own would exceed limits together.
-    let url = cluster.coordinator(0).process.url();
-    let spend = [
-        "spend",
-        "t",
-        "1",
-        "a=1",
-        "--limit=meter=a,max=1",
-        "--url",
-        &url,
-    ];
-    let refusal = crate::node::run(&spend).stderr;
-    assert!(refusal.contains("A cluster takes no spends"), "{refusal}");
     assert_eq!(ending::differences(&mut cluster, &ledger).await, []);
     let attempted = || ledger.tenants().map(|(_, attempted)| attempted);
     a_load_compares_a_sample(&mut cluster);

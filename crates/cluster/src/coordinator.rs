@@ -11,13 +11,15 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use crate::remotes::{Connect, Remotes, detect_conflicts};
+use crate::spend_lock::{BrokerLock, holder};
+use headcount_coordinator::spend::{Holder, Lock};
 use headcount_coordinator::{
     Coordinator, CoordinatorOptions, LogState, MaintainOptions, Moving, Neighbour, NeighbourRole,
     ReportedState,
 };
 use headcount_log_amqp::{
     AcrossPartitions, AmqpLog, AmqpOptions, AmqpRole, Announcement, LogStatus, NamedCounters,
-    Nodes, Presence, Role, Sighting,
+    Nodes, Presence, Role, Sighting, SpendLock,
 };
 use headcount_model::{BarrierEpochs, CounterName, Epoch};
 use headcount_rpc::Replica;
@@ -61,6 +63,7 @@ pub struct CoordinatorNode {
     pub presence: Presence,
     /// Its log.
     pub log: AmqpLog,
+    as_holder: Holder,
 }
 
 impl CoordinatorNode {
@@ -76,7 +79,7 @@ impl CoordinatorNode {
             epoch: Some(settings.epoch),
             ..settings.own
         };
-        let former = own.former.clone();
+        let (former, as_holder) = (own.former.clone(), holder(&own));
         // While a partition moves, only its former counters may have a generation.
         let witnesses = settings.counters.iter().chain(&settings.former).cloned();
         let amqp = AmqpOptions {
@@ -120,7 +123,18 @@ impl CoordinatorNode {
             conflicts: Some(conflicts),
             presence,
             log,
+            as_holder,
         }
+    }
+
+    /// Prepares the cluster's lock for deciding spends. Call this once, on the node of partition 0,
+    /// whose announcements name the holder.
+    #[must_use]
+    pub fn spend_lock(&self) -> Arc<dyn Lock> {
+        Arc::new(BrokerLock {
+            lock: SpendLock::start(&self.presence),
+            own: self.as_holder.clone(),
+        })
     }
 }
 

@@ -8,6 +8,7 @@ mod coordinator;
 mod counter;
 pub mod partitions;
 mod remotes;
+mod spend_lock;
 mod unadmitted;
 
 pub use coordinator::{CoordinatorNode, CoordinatorSettings};

@@ -18,8 +18,10 @@ use crate::request::grant::Grant;
 use crate::response::{Whole, whole};
 use crate::usage_reads::UsageReads;
 use headcount_auth::ClusterSecret;
+use headcount_coordinator::spend::{Lock, Spends};
 use headcount_coordinator::{CounterInfo, PartitionedCoordinator};
 use headcount_keys::Keys;
+use headcount_rpc::SpendForwarder;
 
 /// Limits on requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,6 +57,21 @@ pub struct App {
     pub(crate) render_metrics: Box<dyn Fn() -> String + Send + Sync>,
     pub(crate) live: Live,
     pub(crate) flagged: Flagged,
+    pub(crate) spends: Arc<Spends<KeyBackend>>,
+    /// `None` on a single node.
+    pub(crate) forwarding: Option<Forwarding>,
+}
+
+/// Reads and writes for a turn of spends, in the share of one API key.
+pub(crate) struct KeyBackend {
+    pub(crate) app: Arc<App>,
+    pub(crate) grant: Grant,
+}
+
+/// Sends spends to other coordinators, and guards the endpoint that receives theirs.
+pub(crate) struct Forwarding {
+    pub(crate) client: Arc<dyn SpendForwarder>,
+    pub(crate) guard: Guard,
 }
 
 impl App {
@@ -84,7 +101,32 @@ impl App {
             render_metrics,
             live: Live::default(),
             flagged: Flagged::new(),
+            spends: Arc::default(),
+            forwarding: None,
         }
+    }
+
+    /// Decides spends only while holding `lock`, and otherwise forwards them with `client`. Every
+    /// coordinator of a cluster needs this. Forwarded spends must be signed with `secret`.
+    #[must_use]
+    pub fn with_spend_lock(
+        self,
+        lock: Arc<dyn Lock>,
+        client: Arc<dyn SpendForwarder>,
+        secret: Option<ClusterSecret>,
+    ) -> Self {
+        let guard = Guard::new(secret);
+        Self {
+            spends: Arc::new(Spends::in_cluster(self.coordinator.clone(), lock)),
+            forwarding: Some(Forwarding { client, guard }),
+            ..self
+        }
+    }
+
+    /// Returns a future for the shutdown, which finishes the waiting spends and releases the lock.
+    pub fn close_spends(&self) -> impl Future<Output = ()> + Send + use<> {
+        let spends = Arc::clone(&self.spends);
+        async move { spends.close().await }
     }
 
     /// Sets the note on a guarantee that the queue type does not provide; `/counters` reports it.

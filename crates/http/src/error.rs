@@ -93,6 +93,17 @@ macro_rules! problems {
                 }
             }
         )*}
+
+        impl Problem {
+            /// Rebuilds another coordinator's problem. A later release's kind may mean anything.
+            pub(crate) fn relayed(kind: &str, detail: String) -> Self {
+                let kinds = [$(($kind, Self::$constructor as fn(String) -> Self)),*];
+                match kinds.iter().find(|(known, _)| *known == kind) {
+                    Some((_, constructor)) => constructor(detail),
+                    None => Self::outcome_unknown(detail),
+                }
+            }
+        }
     };
 }
 
@@ -135,6 +146,7 @@ problems! {
     going_down: 503 "going-down", "The node is shutting down";
     log_blocked: 503 "log-blocked", "The broker accepts no messages";
     no_counter: 503 "no-counter", "No counter can answer";
+    no_lock_holder: 503 "no-lock-holder", "No coordinator can decide spends";
     no_majority: 503 "no-majority", "No majority of the counters answered";
     not_ready: 503 "not-ready", "The node is not ready";
     older_counter: 503 "older-counter", "A node must be upgraded";

@@ -2,7 +2,7 @@
 //!
 //! Invariant: every request ends in time, and takes no more memory than allowed. An answer to a
 //! signed request is accepted only if it is signed too: whoever took over the address of a node can
-//! neither answer for it nor learn the secret. All requests between nodes may be repeated.
+//! neither answer for it nor learn the secret. All requests but spends may be repeated.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,8 +18,8 @@ use crate::proof::{Answered, Authentication, Proof};
 use headcount_auth::{BODY_HEADER, ClusterSecret, Exchange, RequestHead, body_hash};
 use headcount_client::{ClientError, NodeUrl, cause};
 use headcount_model::CounterName;
-use headcount_rpc::QueryError;
 use headcount_rpc::messages::{BUSY_PROBLEM, COUNTER_HEADER, Message, STORE_PROBLEM};
+use headcount_rpc::{ForwardError, QueryError};
 
 /// How long a counter may take to answer, in addition to the time that it may wait.
 pub(crate) const ANSWER_GRACE: Duration = Duration::from_secs(2);
@@ -138,6 +138,45 @@ impl Address {
         let answered = self.send(path, sent).await?;
         answered.check(None)?;
         Ok(answered.response)
+    }
+
+    /// Posts a request that must not be processed twice, and whose answer is no longer than a
+    /// problem. The caller limits the wait.
+    pub(crate) async fn post_once<A: Message>(
+        &self,
+        path: &str,
+        body: Bytes,
+    ) -> Result<A, ForwardError> {
+        let not_taken = |failure: RequestFailure| ForwardError::NotTaken(failure.detail());
+        let unknown = |failure: RequestFailure| ForwardError::Unknown(failure.detail());
+        let (sent, proof, mut signed_again) = (Sent::Post(body), &self.inner.proof, 0);
+        let mut answered = loop {
+            let (request, exchange) = self.request(path, &sent).map_err(not_taken)?;
+            let response = match request.send().await {
+                Ok(response) => response,
+                Err(error) if error.is_connect() => {
+                    return Err(ForwardError::NotTaken(cause(&error)));
+                }
+                Err(error) => return Err(ForwardError::Unknown(cause(&error))),
+            };
+            if signed_again == SIGNED_AGAIN_MAX || !proof.learn(&response) {
+                break Answered { response, exchange };
+            }
+            signed_again += 1;
+        };
+        let status = answered.response.status();
+        if !status.is_success() {
+            let failure = refusal(answered.response, proof.is_some()).await;
+            return Err(if status.is_client_error() {
+                not_taken(failure)
+            } else {
+                unknown(failure)
+            });
+        }
+        let body = gather(&mut answered.response, PROBLEM_BYTES_MAX).await;
+        let body = body.map_err(unknown)?;
+        answered.check(Some(&body)).map_err(unknown)?;
+        decode(&body).map_err(unknown)
     }
 
     /// Sends a request until it is not denied for its challenge. Returns the response once its head

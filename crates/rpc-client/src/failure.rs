@@ -19,6 +19,15 @@ impl RequestFailure {
         Self::Answer(QueryError::Unreachable(detail.into()))
     }
 
+    /// The cause, without calling the node a counter.
+    pub(crate) fn detail(self) -> String {
+        match self.into() {
+            QueryError::Unreachable(detail) => detail,
+            QueryError::Busy => "the node is overloaded".to_owned(),
+            other => other.to_string(),
+        }
+    }
+
     /// Whether the node does not have the path.
     pub(crate) fn is_not_found(&self) -> bool {
         matches!(self, Self::Answer(QueryError::Unreachable(why))

@@ -22,6 +22,7 @@ mod proof;
 mod query_batcher;
 #[cfg(test)]
 mod scripted_server;
+mod spend;
 
 pub use backup::{report_backup, request_backup, request_backup_plan};
 pub use backup_plan::find_backup_plan;
@@ -29,3 +30,4 @@ pub use counter::RemoteCounter;
 pub use loss::LossClient;
 pub use node::NodeClient;
 pub use proof::Authentication;
+pub use spend::SpendClient;

@@ -29,10 +29,15 @@ pub(crate) struct ConnectionPool {
 impl ConnectionPool {
     /// An empty pool that trusts `authorities`, in PEM, in addition to the system's.
     pub(crate) fn new(authorities: Option<&str>) -> Result<Self, ClientError> {
+        Self::keeping(IDLE_CONNECTIONS_MAX, authorities)
+    }
+
+    /// Like [`Self::new`], but keeps up to `idle_max` idle connections to each node.
+    pub(crate) fn keeping(idle_max: usize, authorities: Option<&str>) -> Result<Self, ClientError> {
         let authorities = Certificate::from_pem_bundle(authorities.unwrap_or_default().as_bytes());
         let authorities = authorities.map_err(|error| ClientError::NoAnswer(cause(&error)))?;
         Ok(Self {
-            http: built(|| between_nodes(&authorities))?,
+            http: built(|| between_nodes(&authorities).pool_max_idle_per_host(idle_max))?,
             authorities,
         })
     }

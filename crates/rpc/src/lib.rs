@@ -19,6 +19,7 @@ mod usage;
 
 pub use cold_epochs::{ColdEpochs, ColdPages, PAGE_EPOCHS_MAX};
 pub use erasure::{ERASED_PAGE_MAX, ERASURE_TIMEOUT, ErasureReply, ErasureRequest, TakenBack};
+pub use messages::spend::{ForwardError, SpendForwarder};
 pub use meters::MeterQuery;
 pub use query::{
     Answer, Contains, ContainsQuery, CountsQuery, Coverage, ListQuery, Listing, Query,

@@ -5,8 +5,8 @@
 
 use headcount_model::Growth;
 use headcount_rpc::messages::{
-    BackupDone, BackupRequest, CountsAnswers, CountsGroup, LossPlan, LossReceipt, LossRequest,
-    Message, NodeCountsGroup, Request, SecretFile,
+    BackupDone, BackupRequest, CountsAnswers, CountsGroup, ForwardedSpend, LossPlan, LossReceipt,
+    LossRequest, Message, NodeCountsGroup, Request, SecretFile, SpendAnswer,
 };
 use headcount_rpc::{
     Answer, Contains, ContainsQuery, ListQuery, Listing, Scanned, Status, UsageQuery,
@@ -33,6 +33,8 @@ pub(crate) fn run(bytes: &[u8]) {
     check::<LossPlan>(bytes);
     check::<LossRequest>(bytes);
     check::<LossReceipt>(bytes);
+    check::<ForwardedSpend>(bytes);
+    check::<SpendAnswer>(bytes);
 }
 
 fn check<M: Message>(bytes: &[u8]) {

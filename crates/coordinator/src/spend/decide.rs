@@ -5,21 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::limit::{Limit, LimitMeasure, Scope, Spend};
+use super::limit::{Limit, Scope, Spend};
 use headcount_model::{Decimal, ItemHash, Version, VersionParts, Versions};
-
-/// What became of a spend.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
-    /// The reading fits its limits, and is stored.
-    Admitted,
-    /// The reading counts already.
-    Repeat,
-    /// The reading would exceed a limit.
-    Refused,
-    /// The id is voided, or has another reading in one of the meters.
-    IdUsed,
-}
+use headcount_rpc::messages::{LimitMeasure, Verdict};
 
 /// The state of a limit just after a decision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

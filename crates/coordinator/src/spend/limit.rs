@@ -6,23 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use headcount_model::{Decimal, ItemHash, Labels, TenantName, Version, VersionParts, names_in};
+use headcount_rpc::messages::LimitMeasure;
 
 /// The approximate memory of a spend, a scope or a filter's set, each with its names.
 const PART_BYTES: usize = 512;
 /// The approximate memory of a filter's value, without its text.
 const VALUE_BYTES: usize = 64;
-
-/// What a limit adds up.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
-pub enum LimitMeasure {
-    /// The amounts.
-    Sum,
-    /// The readings.
-    Count,
-    /// The different values of this dimension.
-    Distinct(String),
-}
 
 /// One total of a tenant.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

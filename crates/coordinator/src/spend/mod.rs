@@ -5,17 +5,25 @@
 //! that was admitted before it. Only this module knows about turns.
 //!
 //! Spends wait in `queues`. A `turn` takes a tenant's oldest spends, `reads` their ids and totals,
-//! lets `decide` go through them in order, and appends the admitted readings.
+//! lets `decide` go through them in order, and appends the admitted readings. In a cluster, turns
+//! need the `lock`, and `routing` brings spends to its holder.
 
 mod decide;
 mod limit;
+mod lock;
+mod messages;
 mod queues;
 mod reads;
+mod rounds;
+mod routing;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod turn;
 
-pub use decide::{Decision, Standing, Verdict};
-pub use limit::{Limit, LimitMeasure, Mismatch, Scope, Spend};
+pub use decide::{Decision, Standing};
+pub use headcount_rpc::messages::{LimitMeasure, Verdict};
+pub use limit::{Limit, Mismatch, Scope, Spend};
+pub use lock::{Holder, Lock};
 pub use queues::Spends;
+pub use routing::Forwarded;
 pub use turn::{Backend, Decided, SpendError};

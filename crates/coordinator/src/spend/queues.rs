@@ -9,16 +9,21 @@ use std::collections::{HashMap, VecDeque};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout_at};
 
+use super::decide::Decision;
 use super::limit::Spend;
+use super::lock::{Cluster, Holder, Lock};
+use super::reads::TotalsRead;
 use super::turn::{self, Backend, Decided, SpendError};
 use crate::write::admission::Ticket;
 use crate::{PartitionedCoordinator, WriteError};
-use headcount_model::TenantName;
+use headcount_model::{TenantName, Token};
 
 /// The most spends of one tenant that wait for a turn.
 pub(super) const WAITING_MAX: usize = 1_024;
@@ -26,8 +31,11 @@ pub(super) const WAITING_MAX: usize = 1_024;
 const WAITING_BYTES_MAX: usize = 8 << 20;
 /// The most spends of a turn. Each admitted reading is compared with each total of the turn.
 const TURN_SPENDS_MAX: usize = 128;
+/// How long a shutdown waits for the last turns, and how often it looks.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
+const CLOSE_INTERVAL: Duration = Duration::from_millis(10);
 
-type Outcome<B> = Result<Decided, SpendError<<B as Backend>::Error>>;
+pub(super) type Outcome<B> = Result<Decided, SpendError<<B as Backend>::Error>>;
 
 struct Waiting<B: Backend> {
     spend: Spend,
@@ -38,13 +46,14 @@ struct Waiting<B: Backend> {
     done: oneshot::Sender<Outcome<B>>,
 }
 
-/// Decides the spends of all tenants. Limits hold only if one instance gets all of a tenant's
-/// spends.
+/// Decides the spends of all tenants. The default is for a single node, and needs no lock.
 pub struct Spends<B: Backend> {
     queues: Mutex<HashMap<TenantName, VecDeque<Waiting<B>>>>,
     /// Set when a log ends during an append. That batch may appear at the next start of the
     /// process.
     has_log_ended: AtomicBool,
+    is_closed: AtomicBool,
+    cluster: Option<Cluster>,
 }
 
 impl<B: Backend> Default for Spends<B> {
@@ -52,12 +61,50 @@ impl<B: Backend> Default for Spends<B> {
         Self {
             queues: Mutex::default(),
             has_log_ended: AtomicBool::new(false),
+            is_closed: AtomicBool::new(false),
+            cluster: None,
         }
     }
 }
 
 impl<B: Backend> Spends<B> {
-    /// Decides a spend, within the coordinator's limits and timeout for posts.
+    /// Decides spends only while this process holds `lock`.
+    #[must_use]
+    pub fn in_cluster(coordinator: PartitionedCoordinator, lock: Arc<dyn Lock>) -> Self {
+        Self {
+            cluster: Some(Cluster::new(coordinator, lock)),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn lock(&self) -> Option<&dyn Lock> {
+        self.cluster.as_ref().map(|cluster| &*cluster.lock)
+    }
+
+    /// The coordinator that decides the cluster's spends, as far as this process knows.
+    #[must_use]
+    pub fn holder(&self) -> Option<Holder> {
+        self.lock()?.holder()
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Acquire)
+    }
+
+    /// Rejects further spends, finishes the turns of the waiting spends, and releases the lock.
+    pub async fn close(&self) {
+        self.is_closed.store(true, Ordering::Release);
+        let deadline = Instant::now() + CLOSE_TIMEOUT;
+        while self.tenants() > 0 && Instant::now() < deadline {
+            sleep(CLOSE_INTERVAL).await;
+        }
+        if let Some(lock) = self.lock() {
+            lock.release().await;
+        }
+    }
+
+    /// Decides a spend in this process, within the coordinator's limits and timeout for posts.
+    /// Neither takes the lock nor forwards.
     ///
     /// # Errors
     /// [`SpendError`]. After [`WriteError::TimedOut`], the reading may still be admitted.
@@ -67,24 +114,32 @@ impl<B: Backend> Spends<B> {
         backend: B,
         spend: Spend,
     ) -> Outcome<B> {
-        let parts = coordinator.parts();
-        // Each partition has a share of the limits on waiting posts.
-        let writer = &parts[usize::from(spend.hash.0[0]) % parts.len()]
-            .inner
-            .writer;
+        self.spend_since(Instant::now(), coordinator, backend, spend)
+            .await
+    }
+
+    pub(super) async fn spend_since(
+        self: &Arc<Self>,
+        began: Instant,
+        coordinator: &PartitionedCoordinator,
+        backend: B,
+        spend: Spend,
+    ) -> Outcome<B> {
+        if self.is_closed() {
+            return Err(SpendError::not_holder());
+        }
         let bytes = spend.bytes();
-        let ticket = writer.admission().and_then(|to| Ticket::new(to, bytes));
-        let (ticket, (done, decided)) =
-            (Some(ticket.map_err(SpendError::Write)?), oneshot::channel());
+        let (ticket, timeout) = admit(coordinator, &spend, bytes).map_err(SpendError::Write)?;
+        let (done, decided) = oneshot::channel();
         self.enqueue(Waiting {
             spend,
             bytes,
             backend,
-            ticket,
+            ticket: Some(ticket),
             done,
         })
         .map_err(SpendError::Write)?;
-        match tokio::time::timeout(writer.options.accept_timeout, decided).await {
+        match timeout_at(began + timeout, decided).await {
             Ok(Ok(outcome)) => outcome,
             Ok(Err(_)) | Err(_) => Err(SpendError::Write(WriteError::TimedOut)),
         }
@@ -137,25 +192,7 @@ impl<B: Backend> Spends<B> {
     async fn take_turn(&self, tenant: &TenantName, mut oldest: Vec<Waiting<B>>) -> Vec<Waiting<B>> {
         let (taken, reads) = turn::plan(&spends_of(&oldest));
         let later = oldest.split_off(taken);
-        let tickets: Vec<_> = oldest
-            .iter_mut()
-            .map(|waiting| waiting.ticket.take())
-            .collect();
-        let decided = async {
-            if self.has_log_ended.load(Ordering::Acquire) {
-                return Err(SpendError::Write(WriteError::Closed));
-            }
-            let (backend, spends) = (&oldest[0].backend, spends_of(&oldest));
-            let state = turn::read(backend, tenant, &spends, reads).await?;
-            let (decisions, items) = turn::decide(state, &spends);
-            drop(tickets);
-            let written = backend.write(items).await;
-            if written == Err(WriteError::LogEnded) {
-                self.has_log_ended.store(true, Ordering::Release);
-            }
-            Ok((decisions, written.map_err(SpendError::Write)?.token))
-        };
-        match decided.await {
+        match self.decide(tenant, &mut oldest, reads).await {
             Ok((decisions, token)) => {
                 for (waiting, decision) in oldest.into_iter().zip(decisions) {
                     let token = token.clone();
@@ -171,11 +208,73 @@ impl<B: Backend> Spends<B> {
         later
     }
 
+    /// Returns durable decisions about `turn`, or an error for all of its spends. First answers and
+    /// removes the spends with a limit that cannot be read.
+    async fn decide(
+        &self,
+        tenant: &TenantName,
+        turn: &mut Vec<Waiting<B>>,
+        reads: Vec<TotalsRead>,
+    ) -> Result<(Vec<Decision>, Token), SpendError<B::Error>> {
+        if self.has_log_ended.load(Ordering::Acquire) {
+            return Err(SpendError::Write(WriteError::Closed));
+        }
+        let tenure = match &self.cluster {
+            // Boxed, because it would enlarge the turns of a single node.
+            Some(cluster) => Some(cluster.begin_turn().boxed().await?),
+            None => None,
+        };
+        let (state, unreadable) =
+            turn::read(&turn[0].backend, tenant, &spends_of(turn), reads).await?;
+        for at in (0..turn.len()).rev() {
+            match unreadable.error_of(&turn[at].spend) {
+                Some(error) if turn.len() == 1 => return Err(error),
+                Some(error) => _ = turn.remove(at).done.send(Err(error)),
+                None => {}
+            }
+        }
+        let (decisions, items) = turn::decide(state, &spends_of(turn));
+        if let Some(tenure) = &tenure
+            && !tenure.is_confirmed().await
+        {
+            return Err(SpendError::not_holder());
+        }
+        for waiting in &mut *turn {
+            waiting.ticket = None;
+        }
+        let appends = !items.is_empty();
+        let written = turn[0].backend.write(items).await;
+        if written == Err(WriteError::LogEnded) {
+            self.has_log_ended.store(true, Ordering::Release);
+        }
+        let token = written.map_err(SpendError::Write)?.token;
+        if let Some(tenure) = &tenure
+            && appends
+            && !tenure.is_confirmed().await
+        {
+            return Err(SpendError::LockLost);
+        }
+        Ok((decisions, token))
+    }
+
     /// The number of tenants that have a queue.
-    #[cfg(test)]
     pub(super) fn tenants(&self) -> usize {
         self.queues.lock().len()
     }
+}
+
+/// Counts a spend of `bytes` as a waiting post. Also returns how long the spend may wait.
+pub(super) fn admit(
+    coordinator: &PartitionedCoordinator,
+    spend: &Spend,
+    bytes: usize,
+) -> Result<(Ticket, Duration), WriteError> {
+    let parts = coordinator.parts();
+    // Each partition has a share of the limits on waiting posts.
+    let part = &parts[usize::from(spend.hash.0[0]) % parts.len()];
+    let writer = &part.inner.writer;
+    let ticket = Ticket::new(writer.admission()?, bytes)?;
+    Ok((ticket, writer.options.accept_timeout))
 }
 
 fn is_full<B: Backend>(queue: &VecDeque<Waiting<B>>) -> bool {

@@ -5,11 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::limit::{LimitMeasure, Scope};
+use super::limit::Scope;
 use headcount_model::{
     Aggregate, Cell, DISTINCT_PAIRS_MAX, Decimal, DistinctOf, PageOf, Period, Quarter, TenantCells,
     TenantName, TenantSpan,
 };
+use headcount_rpc::messages::LimitMeasure;
 
 /// One read of a meter.
 pub(super) struct TotalsRead {
@@ -98,6 +99,11 @@ impl TotalsRead {
             after: None,
             limits: (1, self.scopes.len()),
         })
+    }
+
+    /// The totals that the read is for.
+    pub(super) fn into_scopes(self) -> impl Iterator<Item = Scope> {
+        self.scopes.into_values()
     }
 
     /// The totals in the complete answer to the query. `found` is `None` without the meter.

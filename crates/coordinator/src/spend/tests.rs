@@ -24,6 +24,7 @@ use headcount_model::{
     MeterQuestion, Metered, NewItems, PageOf, Partition, Partitioning, TenantCells, TenantName,
     Version,
 };
+use headcount_rpc::messages::{ForwardedSpend, Message, SpendDecision};
 use headcount_runtime::supervisor::Supervisor;
 
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -99,6 +100,7 @@ struct Stored {
     delay: Duration,
     failure: Option<AppendError>,
     is_inexact: bool,
+    unreadable: Option<Aggregate>,
     reads: usize,
 }
 
@@ -145,10 +147,10 @@ fn answer(readings: &Readings, asked: &PageOf) -> TenantCells {
 }
 
 #[derive(Clone)]
-struct Node {
+pub(crate) struct Node {
     store: Store,
-    coordinator: PartitionedCoordinator,
-    spends: Arc<Spends<Self>>,
+    pub(crate) coordinator: PartitionedCoordinator,
+    pub(crate) spends: Arc<Spends<Self>>,
 }
 
 impl Backend for Node {
@@ -158,6 +160,9 @@ impl Backend for Node {
         let (mut stored, mut value) = (self.store.0.lock(), Metered::default());
         stored.reads += 1;
         if let Some(asked) = question.page() {
+            if stored.unreadable == Some(asked.aggregate) {
+                return Err(());
+            }
             value
                 .page
                 .tenants
@@ -188,7 +193,7 @@ impl Backend for Node {
 }
 
 impl Node {
-    fn new(partitions: u16) -> Self {
+    pub(crate) fn new(partitions: u16) -> Self {
         let options = CoordinatorOptions {
             batch_bytes_max: 1 << 20,
             admission: AdmissionLimits {
@@ -219,13 +224,34 @@ impl Node {
         }
     }
 
+    pub(crate) fn stored(&self) -> usize {
+        self.store.0.lock().readings.len()
+    }
+
+    pub(crate) fn delay_append(&self, delay: Duration) {
+        self.store.0.lock().delay = delay;
+    }
+
+    /// Decides a spend that, like its decision, is encoded as between coordinators.
+    async fn decide_forwarded(&self, spend: &Spend) -> Result<Decision, SpendError<()>> {
+        let sent = spend.to_message(None);
+        let received = ForwardedSpend::decode(&sent.encode()).expect("decodes");
+        let decided = self
+            .spends
+            .spend(&self.coordinator, self.clone(), received.into());
+        let decided = decided.await?;
+        let answer = SpendDecision::decode(&decided.to_message().encode()).expect("decodes");
+        assert_eq!(Decided::from_message(&sent, &answer), Some(decided.clone()));
+        Ok(decided.decision)
+    }
+
     async fn decide(&self, spend: Spend) -> Result<Decision, SpendError<()>> {
         let decided = self.spends.spend(&self.coordinator, self.clone(), spend);
         Ok(decided.await?.decision)
     }
 
     /// Spends 1 of a user's limit of 1.
-    async fn spend(&self, id: usize, user: usize) -> Result<Verdict, SpendError<()>> {
+    pub(crate) async fn spend(&self, id: usize, user: usize) -> Result<Verdict, SpendError<()>> {
         let filter = [("user".to_owned(), [user.to_string()].into())];
         let scope = Scope::new("m".into(), LimitMeasure::Sum, [0, 9], filter.into());
         let version = Version::new(
@@ -273,7 +299,7 @@ async fn compare_with_the_model(rounds: Vec<Vec<Spend>>) {
     let (node, mut model) = (Node::new(2), Readings::new());
     // Each round is sent again, so that many spends are repeats.
     for spends in rounds.iter().chain(&rounds) {
-        let decided = join_all(spends.iter().map(|spend| node.decide(spend.clone()))).await;
+        let decided = join_all(spends.iter().map(|spend| node.decide_forwarded(spend))).await;
         for (spend, decided) in spends.iter().zip(decided) {
             assert_eq!(decided, Ok(decide_serially(&mut model, spend)), "{spend:?}");
         }
@@ -351,7 +377,7 @@ async fn a_full_queue_rejects_further_spends() {
 }
 
 /// A spend with a limit of seats, in a period that ends at `to_ms`, with this many filters.
-fn seat(user: u64, to_ms: u64, filters: usize) -> Spend {
+pub(crate) fn seat(user: u64, to_ms: u64, filters: usize) -> Spend {
     let filter = (0..filters).map(|at| (format!("d{at}"), [String::new()].into()));
     let measure = LimitMeasure::Distinct("user".into());
     let scope = Scope::new("m".into(), measure, [0, to_ms], filter.collect());
@@ -381,4 +407,24 @@ async fn large_spends_fill_their_queue_before_the_budget_of_all_posts() {
     let decided = join_all((0..20).map(|user| node.decide(seat(user, 9, 1_000)))).await;
     assert!(decided[..10].iter().all(Result::is_ok));
     assert_eq!(decided[19], Err(SpendError::Write(WriteError::Overloaded)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_limit_that_cannot_be_read_fails_only_the_spends_that_have_it() {
+    // A limit of seats reads a distinct count, and the number of each user's readings.
+    for unreadable in [Aggregate::Distinct, Aggregate::Count] {
+        let node = Node::new(1);
+        node.store.0.lock().unreadable = Some(unreadable);
+        let (seat, first, second) = tokio::join!(
+            node.decide(seat(7, 9, 0)),
+            node.spend(1, 7),
+            node.spend(2, 7)
+        );
+        assert_eq!(seat, Err(SpendError::Read(())));
+        assert_eq!(
+            (first, second),
+            (Ok(Verdict::Admitted), Ok(Verdict::Refused))
+        );
+        assert_eq!(node.stored(), 1);
+    }
 }

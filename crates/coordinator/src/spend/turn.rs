@@ -3,15 +3,16 @@
 //! Invariant: no decision rests on an inexact read, and none is reported unless the turn's append
 //! has succeeded. A refusal may depend on a spend that the same turn admitted.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-use super::decide::{Decision, State, Verdict, scopes_of};
-use super::limit::{LimitMeasure, Spend};
+use super::decide::{Decision, State, scopes_of};
+use super::limit::{Scope, Spend};
 use super::reads::{self, TotalsRead};
-use crate::{Read, Receipt, WriteError};
+use crate::{Read, ReadError, Receipt, WriteError};
 use headcount_model::{
     GroupName, GroupedItems, MeterQuestion, Metered, TenantItems, TenantName, Token,
 };
+use headcount_rpc::messages::{LimitMeasure, Verdict};
 
 /// The most reads of totals in a turn of several spends. Reads run one after the other, so that an
 /// expensive tenant holds only one of the permits that it shares with other tenants.
@@ -24,8 +25,7 @@ pub trait Backend: Send + Sync + 'static {
     /// Why a read failed.
     type Error: Clone + Send + Sync + 'static;
 
-    /// Answers a question, with distinct values counted. An exact answer must include everything
-    /// that was acknowledged before the call.
+    /// Answers a question with session consistency, and with distinct values counted.
     fn read(
         &self,
         question: MeterQuestion,
@@ -48,6 +48,45 @@ pub enum SpendError<E> {
     Inexact,
     /// The spend was rejected, or its outcome is unknown.
     Write(WriteError),
+    /// The strong read that begins a turn in a cluster failed. Nothing was stored.
+    Barrier(ReadError),
+    /// No holder of the lock took the spend, for this reason. Nothing was stored.
+    NoHolder(String),
+    /// The holder lost the lock, or fell silent. The outcome is unknown.
+    LockLost,
+    /// The holder, or the way there, failed. The error says whether the outcome is unknown.
+    Forward(E),
+}
+
+impl<E> SpendError<E> {
+    pub(super) fn not_holder() -> Self {
+        Self::NoHolder("this coordinator has lost or released the lock".to_owned())
+    }
+}
+
+/// The totals that could not be read, each with the reason.
+pub(super) struct Unreadable<E>(BTreeMap<Scope, SpendError<E>>);
+
+impl<E: Clone> Unreadable<E> {
+    /// Why `spend` cannot be decided, if one of its limits is among these totals.
+    pub(super) fn error_of(&self, spend: &Spend) -> Option<SpendError<E>> {
+        let mut limits = spend.limits.iter();
+        limits.find_map(|limit| self.0.get(&limit.scope).cloned())
+    }
+
+    /// Takes over the distinct counts that the turn cannot update, because it is unknown whether a
+    /// spend's value is new.
+    fn take_dependents(&mut self, state: &mut State, spends: &[&Spend]) {
+        state.totals.retain(|scope, _| {
+            let readings = spends.iter().map(|spend| spend.version.parts());
+            let mut needed = readings.filter_map(|reading| scope.occurrences(reading));
+            let Some(error) = needed.find_map(|needed| self.0.get(&needed).cloned()) else {
+                return true;
+            };
+            self.0.insert(scope.clone(), error);
+            false
+        });
+    }
 }
 
 /// A decision whose reading, if it counts, is durable.
@@ -105,7 +144,7 @@ pub(super) async fn read<B: Backend>(
     tenant: &TenantName,
     spends: &[&Spend],
     reads: Vec<TotalsRead>,
-) -> Result<State, SpendError<B::Error>> {
+) -> Result<(State, Unreadable<B::Error>), SpendError<B::Error>> {
     let mut state = State::default();
     let mut unread: BTreeSet<_> = spends.iter().map(|spend| spend.hash).collect();
     // An answer omits ids when it grows too large, but never its first id.
@@ -120,14 +159,25 @@ pub(super) async fn read<B: Backend>(
             }
         }
     }
+    let mut unreadable = Unreadable(BTreeMap::new());
     for read in reads {
-        let asked = read.page(tenant).ok_or(SpendError::Inexact)?;
-        let found = read_exactly(backend, asked.into()).await?;
-        state
-            .totals
-            .extend(read.totals(found.page.tenants.get(tenant)));
+        let found = match read.page(tenant) {
+            Some(asked) => read_exactly(backend, asked.into()).await,
+            None => Err(SpendError::Inexact),
+        };
+        match found {
+            Ok(found) => state
+                .totals
+                .extend(read.totals(found.page.tenants.get(tenant))),
+            Err(error) => unreadable
+                .0
+                .extend(read.into_scopes().map(|scope| (scope, error.clone()))),
+        }
     }
-    Ok(state)
+    if !unreadable.0.is_empty() {
+        unreadable.take_dependents(&mut state, spends);
+    }
+    Ok((state, unreadable))
 }
 
 /// Decides `spends` in order. Also returns what to append: the admitted readings, and the stored

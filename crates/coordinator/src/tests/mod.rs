@@ -12,6 +12,7 @@ mod reads;
 mod repair;
 mod scans;
 mod scripted;
+mod spends;
 
 use std::sync::Arc;
 use std::time::Duration;

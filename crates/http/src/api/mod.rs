@@ -22,7 +22,7 @@ pub(crate) mod metering;
 mod openapi_types;
 pub(crate) mod operation;
 pub(crate) mod post;
-mod spend;
+pub(crate) mod spend;
 
 use std::sync::Arc;
 

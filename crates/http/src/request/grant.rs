@@ -86,6 +86,8 @@ pub(crate) struct Grant {
     key: Option<Arc<ActiveKey>>,
     /// The address of the client; none if it uses a socket file.
     address: Option<IpAddr>,
+    /// The name of a key that another coordinator has checked.
+    forwarded_key: Option<Arc<str>>,
 }
 
 impl Grant {
@@ -96,7 +98,10 @@ impl Grant {
         headers: &HeaderMap,
         address: Option<IpAddr>,
     ) -> Result<Self, Problem> {
-        let open = Self { key: None, address };
+        let open = Self {
+            address,
+            ..Self::default()
+        };
         if !keys.are_needed() || needed == Needed::Nothing {
             return Ok(open);
         }
@@ -115,7 +120,21 @@ impl Grant {
         let wait = key.take_request();
         wait.map_err(|wait| Problem::over_the_limit(&key.name, "requests", wait))?;
         let key = Some(key);
-        Ok(Self { key, address })
+        Ok(Self { key, ..open })
+    }
+
+    /// The grant of a request that another coordinator has authorized, for the key of this name.
+    pub(crate) fn forwarded(key: Option<&str>) -> Self {
+        Self {
+            forwarded_key: key.map(Arc::from),
+            ..Self::default()
+        }
+    }
+
+    /// The name of the key whose share of reads the request uses.
+    pub(crate) fn key_name(&self) -> Option<&str> {
+        let own = self.key().map(|key| key.name.as_str());
+        own.or(self.forwarded_key.as_deref())
     }
 
     /// Whose share of the memory for bodies the request uses.

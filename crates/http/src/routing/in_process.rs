@@ -14,6 +14,7 @@ use http_body_util::BodyExt;
 
 use crate::Routes;
 use crate::api::public_routes;
+use crate::api::spend::forward;
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::response::JSON;
@@ -28,7 +29,7 @@ impl Routes {
             table.take_description();
             table
         });
-        Self::of_coordinator(API.clone(), Arc::new(app))
+        Self::of_coordinator(forward::routes(API.clone(), &app), Arc::new(app))
     }
 
     /// Sends a GET. Returns the status and the body of the response.

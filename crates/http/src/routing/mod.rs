@@ -16,6 +16,7 @@ use std::sync::Arc;
 use axum::Router;
 
 use crate::api::operation::loss;
+use crate::api::spend::forward;
 use crate::api::{docs, public_routes};
 use crate::app::App;
 use crate::error::Problem;
@@ -33,6 +34,7 @@ pub fn routes(app: App) -> Routes {
 pub(crate) fn table(app: &App) -> RouteTable<Arc<App>> {
     let table = dashboard::routes(docs::routes(public_routes()));
     let table = loss::routes(table, app.loss.as_ref());
+    let table = forward::routes(table, app);
     backup::routes(table, app.backups.clone())
 }
 

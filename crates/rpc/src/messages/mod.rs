@@ -23,6 +23,7 @@
 //! | `POST /internal/v1/backup/done` | [`BackupDone`] | the same |
 //! | `GET /internal/v1/loss` (a coordinator) | | [`LossPlan`] |
 //! | `POST /internal/v1/loss` (a coordinator) | [`LossRequest`] | [`LossReceipt`] |
+//! | `POST /internal/v1/spend` (a coordinator) | [`ForwardedSpend`] | [`SpendAnswer`] |
 //!
 //! [`Answer`]: super::Answer
 //!
@@ -34,12 +35,16 @@
 mod group;
 mod loss;
 mod node_group;
+pub(crate) mod spend;
 #[cfg(test)]
 mod tests;
 
 pub use group::{CountsAnswers, CountsGroup};
 pub use loss::{Loss, LossPlan, LossReceipt, LossRequest, NotLost};
 pub use node_group::NodeCountsGroup;
+pub use spend::{
+    ForwardedLimit, ForwardedSpend, LimitMeasure, SpendAnswer, SpendDecision, Verdict,
+};
 
 use std::time::Duration;
 
@@ -81,6 +86,8 @@ pub const BACKUP_PLAN_PATH: &str = "/internal/v1/backup/plan";
 pub const BACKUP_DONE_PATH: &str = "/internal/v1/backup/done";
 /// The path where operators accept losses.
 pub const LOSS_PATH: &str = "/internal/v1/loss";
+/// The path where the holder of the spend lock receives the spends of other coordinators.
+pub const SPEND_PATH: &str = "/internal/v1/spend";
 
 /// The `type` of the problem by which a counter reports that the limit of waiting queries is
 /// reached.

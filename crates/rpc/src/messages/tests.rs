@@ -265,6 +265,8 @@ proptest! {
             let _ = Status::decode(bytes);
             let _ = LossPlan::decode(bytes);
             let _ = LossRequest::decode(bytes);
+let _ = ForwardedSpend::decode(bytes);
+let _ = SpendAnswer::decode(bytes);
             let _ = LossReceipt::decode(bytes);
         }
     }

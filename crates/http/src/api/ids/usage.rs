@@ -300,7 +300,7 @@ pub(crate) async fn get_all_usage(
 }
 
 pub(crate) fn key_name(grant: &Grant) -> Option<String> {
-    grant.key().map(|key| key.name.to_string())
+    grant.key_name().map(str::to_owned)
 }
 
 /// The parsed [`PeriodParams`] and [`MeasureParams`].

@@ -42,6 +42,19 @@ pub(crate) struct CountersAnswer {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     older_format: Option<String>,
+    /// The coordinator that decides a cluster's spends; absent while none holds the lock.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    spend_lock: Option<SpendLockHolder>,
+}
+
+/// The coordinator that decides a cluster's spends.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct SpendLockHolder {
+    /// The name of the coordinator, which changes at every start.
+    name: String,
+    /// The URL to which the other coordinators forward spends.
+    url: String,
 }
 
 /// The state of a counter.
@@ -297,6 +310,10 @@ pub(crate) async fn get_counters(State(app): State<Arc<App>>) -> Whole {
             .err()
             .map(|problem| problem.kind_and_detail().1),
         older_format: older_format(&app),
+        spend_lock: app.spends.holder().map(|holder| SpendLockHolder {
+            name: holder.name,
+            url: holder.url,
+        }),
         counters: counters.into_iter().map(answer).collect(),
         certificate_expires_ms: app.certificate.as_ref().and_then(Certificate::expires_ms),
     })

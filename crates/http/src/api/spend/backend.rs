@@ -1,28 +1,20 @@
-//! The reads and writes of a turn of spends, on a single node.
+//! The reads and writes of a turn of spends.
 //!
 //! Invariant: the reads keep to the limits of all other reads of the key, and do not end when a
 //! client disconnects, because they serve the other spends of the turn too.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::api::metering::meter_reads::MeterReads;
-use crate::app::App;
+use crate::app::KeyBackend;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
-use crate::request::grant::Grant;
 use headcount_coordinator::spend::Backend;
 use headcount_coordinator::{Consistency, Read, ReadOptions, Receipt, WriteError};
 use headcount_model::{GroupedItems, MeterQuestion, Metered};
 
 /// How long a read waits for an exact answer.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Acts in the share of one API key.
-pub(super) struct KeyBackend {
-    pub(super) app: Arc<App>,
-    pub(super) grant: Grant,
-}
 
 impl Backend for KeyBackend {
     type Error = Problem;
@@ -34,7 +26,7 @@ impl Backend for KeyBackend {
             grant: &self.grant,
         };
         let options = ReadOptions {
-            // No other coordinator acknowledges anything, so a barrier would add nothing.
+            // A single node needs no barrier, and in a cluster the turn began with one.
             consistency: Consistency::Session,
             after: None,
             also_after: Vec::new(),

@@ -4,34 +4,36 @@
 
 mod backend;
 mod body;
+pub(crate) mod forward;
+mod problems;
 mod schema;
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use axum::body::Body;
-use axum::extract::{Extension, State};
+use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use utoipa_axum::router::{UtoipaMethodRouter, UtoipaMethodRouterExt};
+use utoipa_axum::router::UtoipaMethodRouter;
 use utoipa_axum::routes;
 
-use self::backend::KeyBackend;
+use self::problems::{erased, undecided};
 use self::schema::{LimitExceeded, SpendBody, Spent};
 use super::ids::items::PostProblems;
+use super::ids::usage::key_name;
 use super::openapi_types::{HeldParam, KeyProblems};
-use crate::app::App;
+use crate::app::{App, KeyBackend};
 use crate::error::{PROBLEM_JSON, Problem, to_json};
 use crate::request::grant::{Grant, unauthorized};
 use crate::request::held_tokens::HeldTokens;
 use crate::request::params::QueryParams;
 use crate::response::json;
-use headcount_coordinator::WriteError;
-use headcount_coordinator::spend::{Decided, SpendError, Spends, Verdict};
-use headcount_parse::{Findings, ItemError};
+use headcount_coordinator::spend::{Decided, Spend, Verdict};
+use headcount_parse::Findings;
 use headcount_telemetry as telemetry;
 
-/// The route, with the queues of its spends.
+/// The route. Also makes its metric appear with 0.
 pub(super) fn route() -> UtoipaMethodRouter<Arc<App>> {
     for verdict in [
         Verdict::Admitted,
@@ -42,7 +44,7 @@ pub(super) fn route() -> UtoipaMethodRouter<Arc<App>> {
         outcomes(Some(verdict)).increment(0);
     }
     outcomes(None).increment(0);
-    routes!(post_spend).layer(Extension(Arc::<Spends<KeyBackend>>::default()))
+    routes!(post_spend)
 }
 
 /// The counter of the spends with this verdict, or without any.
@@ -80,12 +82,6 @@ fn outcomes(verdict: Option<Verdict>) -> metrics::Counter {
             content_type = PROBLEM_JSON,
         ),
         (
-            status = 404,
-            description = "This is a coordinator of a cluster, which takes no spends.",
-            body = Problem,
-            content_type = PROBLEM_JSON,
-        ),
-        (
             status = 409,
             description = "The id is voided, or has another reading in one of these meters.",
             body = Problem,
@@ -97,19 +93,13 @@ fn outcomes(verdict: Option<Verdict>) -> metrics::Counter {
 )]
 async fn post_spend(
     State(app): State<Arc<App>>,
-    Extension(spends): Extension<Arc<Spends<KeyBackend>>>,
     grant: Grant,
     query: QueryParams,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
     query.none()?;
-    if !app.coordinator.is_alone() {
-        return Err(Problem::no_such_path(
-            "A cluster takes no spends. Send them to a single node (headcount serve), or read the \
-             total before you post the reading.",
-        ));
-    } else if !grant.may_read() {
+    if !grant.may_read() {
         return Err(Problem::forbidden(
             "A spend reveals totals, so its key needs the scope read as well as write.",
         ));
@@ -125,20 +115,14 @@ async fn post_spend(
     let (began, tenant) = (Instant::now(), spend.tenant().clone());
     let backend = KeyBackend {
         app: Arc::clone(&app),
-        grant,
+        grant: grant.clone(),
     };
-    let mut decided = spends
-        .spend(&app.coordinator, backend, spend)
-        .await
-        .map_err(undecided);
-    // An erasure while the spend waited made every total 0, and dropped the reading.
-    if app.coordinator.is_erased(tenant.as_str()) {
-        let detail = format!("tenant {}", headcount_parse::ERASED);
-        decided = Err(body::invalid_as(
-            ItemError::TENANT_ERASED,
-            "/tenant",
-            detail,
-        ));
+    let forward =
+        |holder, spend: &Spend| forward::send(&app, holder, spend.to_message(key_name(&grant)));
+    let decided = app.spends.route(&app.coordinator, backend, spend, forward);
+    let mut decided = decided.await.map_err(undecided);
+    if app.is_erased(tenant.as_str()).await {
+        decided = Err(erased());
     }
     outcomes(
         decided
@@ -149,26 +133,6 @@ async fn post_spend(
     .increment(1);
     metrics::histogram!(telemetry::SPEND_SECONDS).record(began.elapsed());
     Ok(respond(decided?, HeldTokens::of(&headers)))
-}
-
-fn undecided(error: SpendError<Problem>) -> Problem {
-    match error {
-        SpendError::Write(WriteError::TimedOut) => Problem::outcome_unknown(
-            "The reading may count or not: reading this tenant's totals, or the commit, took too \
-             long. Resend the request; no reading counts twice.",
-        ),
-        SpendError::Write(error) => error.into(),
-        SpendError::Read(problem) if problem.status() >= 500 => problem,
-        // The limit that cannot be read may belong to another spend of the turn.
-        SpendError::Read(problem) => Problem::no_counter(
-            "Nothing was stored, because a limit of this tenant's spends cannot be read.",
-        )
-        .with_hint(&problem.kind_and_detail().1),
-        SpendError::Inexact => Problem::no_counter(
-            "Nothing was stored, because a total is not known exactly. Resend the request, or see \
-             GET /counters.",
-        ),
-    }
 }
 
 fn respond(

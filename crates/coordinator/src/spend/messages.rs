@@ -1,0 +1,70 @@
+//! Converts spends and decisions to and from the messages between coordinators.
+//!
+//! Invariant: forwarding changes neither a spend nor its decision.
+
+use super::decide::{Decision, Standing};
+use super::limit::{Limit, Scope, Spend};
+use super::turn::Decided;
+use headcount_model::Token;
+use headcount_rpc::messages::{ForwardedLimit, ForwardedSpend, SpendDecision};
+
+impl Spend {
+    /// The message that forwards this spend for the API key with the name `key`.
+    #[must_use]
+    pub fn to_message(&self, key: Option<String>) -> ForwardedSpend {
+        let limit = |Limit { scope, max }| ForwardedLimit {
+            meter: scope.meter,
+            measure: scope.measure,
+            bounds_ms: scope.bounds_ms,
+            filter: scope.filter,
+            max,
+        };
+        ForwardedSpend {
+            tenant: self.tenant.clone(),
+            id: self.id.clone(),
+            version: self.version.clone(),
+            limits: self.limits.iter().cloned().map(limit).collect(),
+            key,
+        }
+    }
+}
+
+impl From<ForwardedSpend> for Spend {
+    fn from(spend: ForwardedSpend) -> Self {
+        let limits = spend.limits.into_iter().map(|limit| {
+            let scope = Scope::new(limit.meter, limit.measure, limit.bounds_ms, limit.filter);
+            Limit::new(scope, limit.max)
+        });
+        Self::new(spend.tenant, spend.id, spend.version, limits.collect())
+    }
+}
+
+impl Decided {
+    /// The message that answers a forwarded spend.
+    #[must_use]
+    pub fn to_message(&self) -> SpendDecision {
+        let limits = self.decision.limits.iter();
+        SpendDecision {
+            verdict: self.decision.verdict,
+            limits: limits.map(|limit| (limit.total, limit.exceeded)).collect(),
+            token: self.token.to_string(),
+        }
+    }
+
+    /// Returns `None` if `answer` cannot be a decision about `spend`.
+    #[must_use]
+    pub fn from_message(spend: &ForwardedSpend, answer: &SpendDecision) -> Option<Self> {
+        let token = Token::decode(&answer.token).ok()?;
+        let limits = spend.limits.iter().zip(&answer.limits);
+        let limits = limits.map(|(limit, &(total, exceeded))| Standing {
+            total,
+            remaining: limit.max + -total,
+            exceeded,
+        });
+        let decision = Decision {
+            verdict: answer.verdict,
+            limits: limits.collect(),
+        };
+        (spend.limits.len() == answer.limits.len()).then_some(Self { decision, token })
+    }
+}

@@ -1,0 +1,112 @@
+//! Brings a client's spend to the coordinator that decides it.
+//!
+//! Invariant: a spend is sent again only if its receiver has certainly not taken it. So a refusal
+//! means that this request stored nothing.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::limit::Spend;
+use super::lock::{Holder, Lock};
+use super::queues::{Outcome, Spends, admit};
+use super::turn::{Backend, Decided, SpendError};
+use crate::{PartitionedCoordinator, WriteError};
+
+/// How long a spend waits for a holder that takes it.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
+/// The first pause of that search, which doubles up to [`PAUSE_MAX`].
+const PAUSE_MIN: Duration = Duration::from_millis(10);
+const PAUSE_MAX: Duration = Duration::from_millis(250);
+/// How long an answer is still awaited after the holder's own timeout, or after its tenure.
+const ANSWER_GRACE: Duration = Duration::from_secs(1);
+
+/// What became of an attempt to forward a spend.
+#[derive(Debug)]
+pub enum Forwarded<E> {
+    /// The outcome for the client.
+    Answered(Result<Decided, SpendError<E>>),
+    /// The receiver has certainly not taken the spend, for this reason.
+    Declined(String),
+}
+
+impl<B: Backend> Spends<B> {
+    /// Decides a client's spend here, or calls `forward` if another coordinator holds the lock.
+    /// Takes the lock if it is free.
+    ///
+    /// # Errors
+    /// [`SpendError`].
+    pub async fn route<F: Future<Output = Forwarded<B::Error>>>(
+        self: &Arc<Self>,
+        coordinator: &PartitionedCoordinator,
+        backend: B,
+        spend: Spend,
+        forward: impl Fn(Holder, &Spend) -> F,
+    ) -> Outcome<B> {
+        let began = Instant::now();
+        if let Some(lock) = self.lock().filter(|lock| lock.tenure().is_none()) {
+            let (_ticket, timeout) =
+                admit(coordinator, &spend, spend.bytes()).map_err(SpendError::Write)?;
+            // Boxed, because it would enlarge the future of a spend that is decided here.
+            let search = Box::pin(self.search(lock, began + timeout, |to| forward(to, &spend)));
+            if let Some(decided) = search.await? {
+                return Ok(decided);
+            }
+        }
+        self.spend_since(began, coordinator, backend, spend).await
+    }
+
+    /// Returns the holder's decision, or `None` once this process holds the lock.
+    async fn search<F: Future<Output = Forwarded<B::Error>>>(
+        &self,
+        lock: &dyn Lock,
+        deadline: Instant,
+        forward: impl Fn(Holder) -> F,
+    ) -> Result<Option<Decided>, SpendError<B::Error>> {
+        let (search_until, mut pause) = (deadline.min(Instant::now() + SEARCH_TIMEOUT), PAUSE_MIN);
+        let mut why = "the broker has not granted the lock, and no holder is heard".to_owned();
+        while let (holder, None) = (lock.holder(), lock.tenure()) {
+            if let Some(holder) = holder {
+                let forwarded = tokio::select! {
+                    biased;
+                    forwarded = forward(holder.clone()) => forwarded,
+                    () = until_replaced(lock, &holder) => return Err(SpendError::LockLost),
+                    () = sleep_until(deadline + ANSWER_GRACE) => {
+                        return Err(SpendError::Write(WriteError::TimedOut));
+                    }
+                };
+                match forwarded {
+                    Forwarded::Answered(outcome) => return outcome.map(Some),
+                    Forwarded::Declined(cause) => {
+                        why = format!("forwarding to {} failed: {cause}", holder.url);
+                    }
+                }
+            }
+            if self.is_closed() {
+                return Err(SpendError::Write(WriteError::Closed));
+            }
+            // The announcement of a holder outlives its process.
+            lock.request();
+            if Instant::now() + pause >= search_until {
+                return Err(SpendError::NoHolder(why));
+            }
+            sleep(pause).await;
+            pause = PAUSE_MAX.min(2 * pause);
+        }
+        Ok(None)
+    }
+}
+
+/// Resolves [`ANSWER_GRACE`] after `holder` has stopped announcing the lock.
+async fn until_replaced(lock: &dyn Lock, holder: &Holder) {
+    let mut was_holder = true;
+    loop {
+        sleep(ANSWER_GRACE).await;
+        let is_holder = lock.holder().as_ref() == Some(holder);
+        if !was_holder && !is_holder {
+            return;
+        }
+        was_holder = is_holder;
+    }
+}

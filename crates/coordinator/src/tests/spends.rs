@@ -1,0 +1,172 @@
+//! Spends in a cluster, with a scripted lock.
+//!
+//! Invariant: barriers reach the scripted counters, and readings the store of the spends' tests.
+
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, join_all};
+use tokio::time::sleep;
+
+use super::*;
+use crate::spend::tests::{Node, seat};
+use crate::spend::{Forwarded, Holder, Lock, SpendError, Spends, Verdict};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+struct LockState {
+    /// The tenure as the process knows it, and as the broker knows it.
+    believed: Option<u64>,
+    real: Option<u64>,
+    is_free: bool,
+    announced: Option<Holder>,
+}
+
+#[derive(Default)]
+struct ScriptedLock(Mutex<LockState>);
+
+impl ScriptedLock {
+    fn set(&self, believed: Option<u64>, real: Option<u64>) {
+        let mut state = self.0.lock();
+        (state.believed, state.real) = (believed, real);
+    }
+}
+
+impl Lock for ScriptedLock {
+    fn request(&self) {
+        if self.0.lock().is_free {
+            self.set(Some(1), Some(1));
+        }
+    }
+
+    fn tenure(&self) -> Option<u64> {
+        self.0.lock().believed
+    }
+
+    fn confirm(&self) -> BoxFuture<'_, Option<u64>> {
+        async { self.0.lock().real }.boxed()
+    }
+
+    fn holder(&self) -> Option<Holder> {
+        self.0.lock().announced.clone()
+    }
+
+    fn release(&self) -> BoxFuture<'_, ()> {
+        async { self.set(None, None) }.boxed()
+    }
+}
+
+async fn holder() -> (World, Node, Arc<ScriptedLock>) {
+    let (world, mut node, lock) = (World::new(3), Node::new(1), Arc::<ScriptedLock>::default());
+    world.start().await;
+    lock.set(Some(1), Some(1));
+    node.spends = Arc::new(Spends::in_cluster(
+        world.coordinator.clone().into(),
+        lock.clone(),
+    ));
+    (world, node, lock)
+}
+
+async fn forwarder() -> (Node, Arc<ScriptedLock>) {
+    let (_, node, lock) = holder().await;
+    lock.set(None, None);
+    lock.0.lock().announced = Some(Holder {
+        name: "other".into(),
+        url: "unused".into(),
+    });
+    (node, lock)
+}
+
+/// Routes a spend, and also returns how often it was forwarded.
+async fn route<F: Future<Output = Forwarded<()>>>(
+    node: &Node,
+    answer: impl Fn() -> F,
+) -> (Result<Verdict, SpendError<()>>, usize) {
+    let forwards = Mutex::new(0);
+    let routed = node
+        .spends
+        .route(&node.coordinator, node.clone(), seat(1, 9, 0), |_, _| {
+            *forwards.lock() += 1;
+            answer()
+        });
+    let verdict = routed.await.map(|decided| decided.decision.verdict);
+    (verdict, forwards.into_inner())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_lost_before_the_append_stores_nothing() {
+    let (_, node, lock) = holder().await;
+    lock.set(Some(1), None);
+    assert!(matches!(
+        node.spend(1, 0).await,
+        Err(SpendError::NoHolder(_))
+    ));
+    assert_eq!(node.stored(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_lost_during_the_append_answers_no_spend() {
+    for (believed, real) in [(Some(1), None), (Some(2), Some(2))] {
+        let (_, node, lock) = holder().await;
+        node.delay_append(2 * SECOND);
+        let lose = sleep(SECOND).map(|()| lock.set(believed, real));
+        let (both, ()) = tokio::join!(join_all([1, 2].map(|id| node.spend(id, 0))), lose);
+        assert_eq!(both, vec![Err(SpendError::LockLost); 2]);
+        assert_eq!(node.stored(), 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_barrier_makes_session_reads_cover_other_coordinators() {
+    let (world, node, _) = holder().await;
+    let barriers = || world.counters[1].0.lock().barriers.len();
+    let before = barriers();
+    world.reach(&[1, 2]);
+    for counter in &world.counters[1..] {
+        counter.apply(&foreign(1));
+    }
+    let verdicts = join_all((0..9).map(|id| node.spend(id, id))).await;
+    assert_eq!(verdicts, vec![Ok(Verdict::Admitted); 9]);
+    assert_eq!(barriers(), before + 1);
+    for counter in &world.counters[1..] {
+        counter.0.lock().mode = Mode::Gone;
+    }
+    assert_eq!(world.count(Consistency::Session).await, Ok((0, false)));
+    assert_eq!(
+        node.spend(9, 9).await,
+        Err(SpendError::Barrier(ReadError::NoMajority))
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_finishes_the_turns_before_it_releases_the_lock() {
+    let (_, node, lock) = holder().await;
+    node.delay_append(3 * SECOND);
+    let close = sleep(SECOND).then(|()| node.spends.close());
+    let late = sleep(2 * SECOND).then(|()| node.spend(2, 2));
+    let (early, (), late) = tokio::join!(node.spend(1, 1), close, late);
+    assert_eq!((early, lock.tenure()), (Ok(Verdict::Admitted), None));
+    assert!(matches!(late, Err(SpendError::NoHolder(_))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_spend_is_tried_again_only_if_it_was_declined() {
+    let (node, lock) = forwarder().await;
+    let decline = async || Forwarded::Declined("refused".into());
+    let (outcome, forwards) = route(&node, decline).await;
+    assert!(matches!(outcome, Err(SpendError::NoHolder(why)) if why.contains("refused")));
+    assert!(forwards > 1);
+    lock.0.lock().is_free = true;
+    let fail = async || Forwarded::Answered(Err(SpendError::Forward(())));
+    assert_eq!(route(&node, fail).await, (Err(SpendError::Forward(())), 1));
+    assert_eq!(route(&node, decline).await, (Ok(Verdict::Admitted), 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_wait_for_a_hung_holder_ends_with_an_unknown_outcome() {
+    let (node, lock) = forwarder().await;
+    let timed_out = Err(SpendError::Write(WriteError::TimedOut));
+    assert_eq!(route(&node, std::future::pending).await, (timed_out, 1));
+    let fall_silent = sleep(SECOND).map(|()| lock.0.lock().announced = None);
+    let (outcome, ()) = tokio::join!(route(&node, std::future::pending), fall_silent);
+    assert_eq!(outcome, (Err(SpendError::LockLost), 1));
+}

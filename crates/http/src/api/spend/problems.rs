@@ -1,0 +1,43 @@
+//! The problems of a valid spend that has no decision.
+//!
+//! Invariant: a spend that may count gets `outcome-unknown`.
+
+use super::body::invalid_as;
+use crate::error::Problem;
+use headcount_coordinator::WriteError;
+use headcount_coordinator::spend::SpendError;
+use headcount_parse::ItemError;
+
+/// An erasure while the spend waited made every total 0, and dropped the reading.
+pub(super) fn erased() -> Problem {
+    let detail = format!("tenant {}", headcount_parse::ERASED);
+    invalid_as(ItemError::TENANT_ERASED, "/tenant", detail)
+}
+
+pub(super) fn undecided(error: SpendError<Problem>) -> Problem {
+    match error {
+        SpendError::Write(WriteError::TimedOut) => Problem::outcome_unknown(
+            "The reading may count or not: reading this tenant's totals, or the commit, took too \
+             long. Resend the request; no reading counts twice.",
+        ),
+        SpendError::Write(error) => error.into(),
+        SpendError::Barrier(error) => error.into(),
+        SpendError::Read(problem) if problem.status() < 500 => {
+            Problem::no_counter("Nothing was stored, because a limit of the spend cannot be read.")
+                .with_hint(&problem.kind_and_detail().1)
+        }
+        SpendError::Read(problem) | SpendError::Forward(problem) => problem,
+        SpendError::Inexact => Problem::no_counter(
+            "Nothing was stored, because a total is not known exactly. Resend the request, or see \
+             GET /counters.",
+        ),
+        SpendError::NoHolder(why) => Problem::no_lock_holder(format!(
+            "Nothing was stored: {why}. Resend the request. If this lasts a minute, check the \
+             broker, and that the coordinators reach each other at their advertise-url."
+        )),
+        SpendError::LockLost => Problem::outcome_unknown(
+            "The reading may count or not: the coordinator that decides spends lost its lock, or \
+             fell silent. Resend the request; no reading counts twice.",
+        ),
+    }
+}
