@@ -13,6 +13,7 @@ use super::lock::{Holder, Lock};
 use super::queues::{Outcome, Spends, admit};
 use super::turn::{Backend, Decided, SpendError};
 use crate::{PartitionedCoordinator, WriteError};
+use headcount_model::Token;
 
 /// How long a spend waits for a holder that takes it.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -51,6 +52,7 @@ impl<B: Backend> Spends<B> {
             // Boxed, because it would enlarge the future of a spend that is decided here.
             let search = Box::pin(self.search(lock, began + timeout, |to| forward(to, &spend)));
             if let Some(decided) = search.await? {
+                add_to_session(coordinator, &decided.token);
                 return Ok(decided);
             }
         }
@@ -95,6 +97,15 @@ impl<B: Backend> Spends<B> {
             pause = PAUSE_MAX.min(2 * pause);
         }
         Ok(None)
+    }
+}
+
+/// Lets the client read its own write at this coordinator, although the holder appended it.
+fn add_to_session(coordinator: &PartitionedCoordinator, token: &Token) {
+    for (partition, part) in coordinator.partitioning().all().zip(coordinator.parts()) {
+        if let Some(token) = token.in_partition(partition) {
+            part.inner.reader.session.note_shown(&token.requirement());
+        }
     }
 }
 

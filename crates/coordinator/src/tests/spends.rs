@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use super::*;
 use crate::spend::tests::{Node, seat};
-use crate::spend::{Forwarded, Holder, Lock, SpendError, Spends, Verdict};
+use crate::spend::{Decided, Decision, Forwarded, Holder, Lock, SpendError, Spends, Verdict};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -169,4 +169,27 @@ async fn the_wait_for_a_hung_holder_ends_with_an_unknown_outcome() {
     let fall_silent = sleep(SECOND).map(|()| lock.0.lock().announced = None);
     let (outcome, ()) = tokio::join!(route(&node, std::future::pending), fall_silent);
     assert_eq!(outcome, (Err(SpendError::LockLost), 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_session_read_must_include_a_forwarded_spend() {
+    let (world, (mut node, _)) = (World::new(1), forwarder().await);
+    world.start().await;
+    node.coordinator = world.coordinator.clone().into();
+    let id = foreign(1).id();
+    let decided = Decided {
+        decision: Decision {
+            verdict: Verdict::Admitted,
+            limits: Vec::new(),
+        },
+        token: Token {
+            epoch: id.epoch,
+            sequences: [(id.partition, id.sequence)].into_iter().collect(),
+        },
+    };
+    let admit = || std::future::ready(Forwarded::Answered(Ok(decided.clone())));
+    assert_eq!(route(&node, admit).await, (Ok(Verdict::Admitted), 1));
+    assert_eq!(world.count(Consistency::Session).await, Ok((0, false)));
+    world.counters[0].apply(&foreign(1));
+    assert_eq!(world.count(Consistency::Session).await, Ok((1, true)));
 }
