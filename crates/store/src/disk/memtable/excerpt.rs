@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::disk::chunk::summary::Summary;
 use crate::disk::chunk::{Chunk, ChunkRow, Kind, meters_of};
@@ -29,6 +30,17 @@ const ROW_BYTES: usize = 32;
 pub(crate) struct LineChunk {
     pub(crate) lines: Arc<Chunk>,
     pub(crate) summary: Option<Arc<Chunk>>,
+}
+
+/// Identifies one tenant's lines in one memtable. Each default value is unique in the process.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) struct LinesId(u64);
+
+impl Default for LinesId {
+    fn default() -> Self {
+        static NEXT: AtomicU64 = AtomicU64::new(0);
+        Self(NEXT.fetch_add(1, Ordering::Relaxed))
+    }
 }
 
 /// The size of a tenant's chunks.
@@ -62,12 +74,18 @@ impl Size {
 pub(crate) struct TenantChunks {
     pub(super) records: Vec<Arc<Chunk>>,
     pub(crate) lines: Vec<LineChunk>,
+    pub(crate) lines_id: LinesId,
     /// The signed number of lines per shape (`meters/names`). Entries that reach 0 are kept.
     shapes: Arc<BTreeMap<Box<str>, i64>>,
     pub(super) size: Size,
 }
 
 impl TenantChunks {
+    /// The number of chunks of lines that are full, and so never change again.
+    pub(crate) fn full_chunks(&self) -> usize {
+        self.lines.partition_point(|chunk| chunk.summary.is_some())
+    }
+
     /// Returns the number of the row.
     #[inline]
     pub(super) fn push_record(&mut self, row: &ChunkRow<'_>) -> u32 {
@@ -163,6 +181,7 @@ impl Excerpt {
     ) -> Self {
         let lines_of = |own: &TenantChunks| TenantChunks {
             lines: own.lines.clone(),
+            lines_id: own.lines_id,
             shapes: Arc::clone(&own.shapes),
             ..TenantChunks::default()
         };

@@ -80,7 +80,7 @@ fn add_rows(query: &Query<'_>, projection: &Projection, rows: &[Row], groups: &m
     subtotals.into_iter().flatten().for_each(flush);
 }
 
-/// Adds the rollups of a sum or a count, which has one bucket and one dimension.
+/// Adds the rollups of a sum or a count, which has one bucket and at most one dimension.
 fn add_rollups(asked: &PageOf, plan: &Plan, after: Option<&GroupKey>, groups: &mut Groups) {
     let addend = |Totals { count, sum }| {
         let is_count = asked.aggregate == Aggregate::Count;
@@ -100,7 +100,7 @@ fn add_rollups(asked: &PageOf, plan: &Plan, after: Option<&GroupKey>, groups: &m
             groups.add(text.into_iter().take(asked.by.len()), &addend(totals));
         }
     }
-    if allowed.is_none() {
+    if allowed.is_none() && !asked.by.is_empty() {
         let after = after.and_then(|key| key.first()).map(String::as_bytes);
         let entries = rollup::merged(&plan.rollups, after);
         let text = |key| str::from_utf8(key).unwrap_or_default();

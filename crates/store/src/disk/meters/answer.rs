@@ -7,12 +7,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::lookup::RecordLookup;
+use super::lookup::{RecordLookup, may_have};
 use super::query::Query;
-use super::rollups::{Planner, source_query};
+use super::rollups::{Plan, Planner, source_query};
 use super::scanner::Scanner;
 use super::work::{GivesUp, Stop, Work};
-use super::{list, page};
+use super::{aggregate, list, page};
 use crate::StoreError;
 use crate::disk::chunk::record::Record;
 use crate::disk::memtable::excerpt::Excerpt;
@@ -23,9 +23,13 @@ use crate::disk::run::row::SEPARATOR;
 use crate::disk::run::row_merge::{RowBuffer, RowMerge};
 use crate::disk::run::section::{Section, past, tenant_of};
 use headcount_model::{
-    BY_ID_BYTES_MAX, ErasedTenants, ItemHash, METER_NAMES_MAX, MeterPage, MeterQuestion, Metered,
-    PageEnd, PageOf, TenantName, TenantSpan, names_in,
+    BY_ID_BYTES_MAX, Decimal, ErasedTenants, ItemHash, METER_NAMES_MAX, MeterPage, MeterQuestion,
+    Metered, PageEnd, PageOf, TenantName, TenantSpan, names_in,
 };
+
+/// The most ids or filter values, and the most rows, of a [quick](Begun::finish_quickly) answer.
+const QUICK_LOOKUPS_MAX: usize = 8;
+const QUICK_ROWS_MAX: u64 = 2_048;
 
 /// A query in progress, with the data that it has taken from the memtables.
 pub(crate) struct Begun {
@@ -82,6 +86,33 @@ impl Begun {
                 }
             }
         }
+    }
+
+    /// Completes the answer if that needs no disk and little time, as most reads of a spend do.
+    /// Handing such a read to another thread would cost more than the read.
+    pub(crate) fn finish_quickly(&self, runs: &[Arc<Run>]) -> Option<Metered> {
+        let tenant = (self.question.tenant()).filter(|tenant| !self.erased.hides(tenant))?;
+        let work = Work::new(&|rows| rows > QUICK_ROWS_MAX);
+        if let MeterQuestion::ById(_, hashes) = &self.question {
+            let is_quick = hashes.len() <= QUICK_LOOKUPS_MAX
+                && !hashes.iter().any(|hash| may_have(runs, tenant, *hash));
+            return is_quick.then(|| self.read(&[], &work).ok())?;
+        }
+        let asked = self.question.page().filter(|asked| is_few_totals(asked))?;
+        let (query, cache) = (Query::new(asked), self.rollups.as_ref()?);
+        let plan = Plan::cached(&query, tenant, cache, (runs, &self.memory))?;
+        let scanner = &mut Scanner::new(&query, &[], &self.memory, &work);
+        let cells = aggregate::read(scanner, tenant, &plan, None, QUICK_LOOKUPS_MAX).ok()?;
+        // Otherwise only the shapes on disk tell whether the tenant has the meter.
+        let has_meter = asked.aggregate.value(&cells.buckets)? != Decimal::ZERO;
+        has_meter.then(|| Metered {
+            ids: self.ids,
+            page: MeterPage {
+                tenants: [(tenant.clone(), cells)].into(),
+                ..MeterPage::default()
+            },
+            ..Metered::default()
+        })
     }
 
     /// Reads the runs and completes the answer; `None` if the read gave up. Can be retried.
@@ -147,7 +178,12 @@ impl Begun {
                 .as_ref()
                 .zip(source.as_ref())
                 .map(|(cache, source)| {
-                    Planner::new(asked, cache, Scanner::new(source, runs, &[], work))
+                    Planner::new(
+                        asked,
+                        cache,
+                        runs,
+                        Scanner::new(source, runs, &self.memory, work),
+                    )
                 });
             (Scanner::new(&query, runs, &self.memory, work), planner)
         };
@@ -241,6 +277,14 @@ impl Begun {
         }
         Ok(tenants)
     }
+}
+
+/// Whether a query asks for one total, or for a few named groups that fit into its page.
+fn is_few_totals(asked: &PageOf) -> bool {
+    let values_max = QUICK_LOOKUPS_MAX.min(asked.limits().1);
+    let allowed = asked.filter.values().next();
+    let is_few = allowed.map_or(asked.by.is_empty(), |values| values.len() <= values_max);
+    is_few && asked.after.is_none() && asked.distinct.is_none()
 }
 
 /// The tenant of the current row, if it is a shape row.

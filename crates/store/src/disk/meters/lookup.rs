@@ -18,6 +18,21 @@ use crate::disk::run::filter::Fingerprint;
 use crate::util::hash::{STORED_SEEDS, name_hash};
 use headcount_model::{GroupName, ItemHash, TenantName};
 
+fn fingerprint(ids: &GroupName, hash: ItemHash) -> Fingerprint {
+    Fingerprint::of(name_hash(ids.as_str(), STORED_SEEDS), &hash)
+}
+
+fn passes_filter(run: &Run, fingerprint: Fingerprint) -> bool {
+    (run.filter.read().as_ref()).is_none_or(|filter| filter.may_contain(fingerprint))
+}
+
+/// Whether any of `runs` may have rows of an id's record. Does not read the disk.
+pub(super) fn may_have(runs: &[Arc<Run>], tenant: &TenantName, hash: ItemHash) -> bool {
+    let fingerprint = fingerprint(&GroupName::of_reading_ids(tenant.tenant()), hash);
+    runs.iter()
+        .any(|run| run.has_chunks && passes_filter(run, fingerprint))
+}
+
 /// See the module documentation. Lookups in ascending order read each chunk once.
 pub(crate) struct RecordLookup<'r>(Vec<ChunkReader<'r>>);
 
@@ -45,14 +60,9 @@ impl<'r> RecordLookup<'r> {
                 return Ok(record);
             }
         }
-        let fingerprint = Fingerprint::of(name_hash(ids.as_str(), STORED_SEEDS), &hash);
+        let fingerprint = fingerprint(&ids, hash);
         for reader in &mut self.0 {
-            let filter = reader.run.filter.read();
-            let may_have = filter
-                .as_ref()
-                .is_none_or(|filter| filter.may_contain(fingerprint));
-            drop(filter);
-            if may_have {
+            if passes_filter(reader.run, fingerprint) {
                 let chunk = reader.seek(tenant, SortKey { time_ms: 0, hash })?;
                 let rows = chunk.iter().flat_map(|chunk| chunk.rows_of(hash));
                 rows.for_each(|row| record.add_row(&row));

@@ -12,7 +12,8 @@ use super::work::{Stop, Work};
 use crate::disk::chunk::projection::{Projection, Wanted};
 use crate::disk::chunk::summary::Stretch;
 use crate::disk::chunk::{Chunk, Kind, SortKey};
-use crate::disk::memtable::excerpt::{CHUNK_ROWS, Excerpt, LineChunk};
+use crate::disk::memtable::excerpt::{CHUNK_ROWS, Excerpt, LineChunk, TenantChunks};
+use crate::disk::rollup::cache::Source;
 use crate::disk::run::Run;
 use crate::disk::run::chunk_reader::ChunkReader;
 use headcount_model::{Decimal, Order, TenantName};
@@ -40,11 +41,17 @@ struct RunReaders<'r> {
     lines: ChunkReader<'r, Wanted<'r>>,
 }
 
+impl RunReaders<'_> {
+    fn source(&self) -> Source {
+        Source::Run(self.lines.run.number)
+    }
+}
+
 /// See the module documentation. It is cheapest if the tenants ascend.
 pub(super) struct Scanner<'r> {
     pub(super) query: &'r Query<'r>,
     work: &'r Work<'r>,
-    memory: &'r [Excerpt],
+    pub(super) memory: &'r [Excerpt],
     runs: Vec<RunReaders<'r>>,
     merge: ChunkMerge<'r>,
 }
@@ -71,11 +78,6 @@ impl<'r> Scanner<'r> {
             runs: dated().map(readers).collect(),
             merge: ChunkMerge::new(Kind::Line, dated(), memory, BLOCKS_AHEAD),
         }
-    }
-
-    /// The runs that may have lines in the period.
-    pub(super) fn runs(&self) -> Vec<&'r Run> {
-        self.runs.iter().map(|readers| readers.lines.run).collect()
     }
 
     fn pass<'p>(
@@ -107,28 +109,40 @@ impl<'r> Scanner<'r> {
         visit: Visit<'_>,
     ) -> Result<(), Stop> {
         let mut pass = self.pass(tenant, times, access, visit);
-        pass.read_excerpts(self.memory)?;
+        in_memory(self.memory, tenant).try_for_each(|own| pass.read_chunks(&own.lines, times))?;
         self.runs.iter_mut().try_for_each(|run| pass.read_run(run))
     }
 
-    /// Like a scan of the whole period, but skips the `covered` times of the runs with these
-    /// numbers.
+    /// Like a scan of the whole period, but skips the `covered` times of these sources. The chunks
+    /// of one memtable must ascend.
     pub(super) fn scan_except(
         &mut self,
         tenant: &TenantName,
-        covered: &[(u64, Range<u64>)],
+        covered: &[(Source, Range<u64>)],
         access: Access,
         visit: Visit<'_>,
     ) -> Result<(), Stop> {
         let (period, access): (_, Choose<'_>) = (&self.query.times_ms, &|_, _| access);
+        let around = |skipped: &Range<u64>| [period.start..skipped.start, skipped.end..period.end];
         let mut pass = self.pass(tenant, period, access, visit);
-        pass.read_excerpts(self.memory)?;
+        for own in in_memory(self.memory, tenant) {
+            let mut next = 0;
+            for (source, skipped) in covered {
+                if let Source::Chunks(id, chunks) = source
+                    && *id == own.lines_id
+                {
+                    pass.read_chunks(&own.lines[next..chunks.start], period)?;
+                    for times in around(skipped) {
+                        pass.read_chunks(&own.lines[chunks.clone()], &times)?;
+                    }
+                    next = chunks.end;
+                }
+            }
+            pass.read_chunks(&own.lines[next..], period)?;
+        }
         for run in &mut self.runs {
-            let skipped = covered
-                .iter()
-                .find(|(number, _)| *number == run.lines.run.number);
-            let skipped = skipped.map_or(period.end..period.end, |(_, times)| times.clone());
-            for times in [period.start..skipped.start, skipped.end..period.end] {
+            let skipped = covered.iter().find(|(source, _)| *source == run.source());
+            for times in around(skipped.map_or(&(period.end..period.end), |(_, times)| times)) {
                 pass.times = times;
                 pass.read_run(run)?;
             }
@@ -136,16 +150,23 @@ impl<'r> Scanner<'r> {
         Ok(())
     }
 
-    /// Scans one of the [runs](Self::runs), through its summaries where they fit.
-    pub(super) fn scan_run(
+    /// Scans one source, through its summaries where they fit.
+    pub(super) fn scan_source(
         &mut self,
-        index: usize,
+        source: &Source,
         tenant: &TenantName,
         times: &Range<u64>,
         visit: Visit<'_>,
     ) -> Result<(), Stop> {
         let mut pass = self.pass(tenant, times, &|_, _| Access::Summary, visit);
-        pass.read_run(&mut self.runs[index])
+        match source {
+            Source::Run(_) => (self.runs.iter_mut())
+                .filter(|run| run.source() == *source)
+                .try_for_each(|run| pass.read_run(run)),
+            Source::Chunks(id, chunks) => in_memory(self.memory, tenant)
+                .filter(|own| own.lines_id == *id)
+                .try_for_each(|own| pass.read_chunks(&own.lines[chunks.clone()], times)),
+        }
     }
 
     /// Visits the lines that are left after a merge. That is several times slower than a scan,
@@ -172,6 +193,14 @@ impl<'r> Scanner<'r> {
         }
         pass.read_chunk(&left, times)
     }
+}
+
+/// A tenant's chunks in each memtable that has any.
+pub(super) fn in_memory<'m>(
+    memory: &'m [Excerpt],
+    tenant: &TenantName,
+) -> impl Iterator<Item = &'m TenantChunks> {
+    memory.iter().filter_map(|excerpt| excerpt.get(tenant))
 }
 
 pub(super) fn intersection<T: Ord + Copy>(one: &Range<T>, other: &Range<T>) -> Range<T> {
@@ -232,10 +261,12 @@ impl Pass<'_> {
         Ok(unsummed)
     }
 
-    fn read_excerpts(&mut self, memory: &[Excerpt]) -> Result<(), Stop> {
-        let tenant = self.tenant;
-        let own = memory.iter().filter_map(|excerpt| excerpt.get(tenant));
-        (own.flat_map(|own| &own.lines)).try_for_each(|chunk| self.read_memory(chunk))
+    fn read_chunks(&mut self, chunks: &[LineChunk], times: &Range<u64>) -> Result<(), Stop> {
+        self.times = times.clone();
+        if times.is_empty() {
+            return Ok(());
+        }
+        chunks.iter().try_for_each(|chunk| self.read_memory(chunk))
     }
 
     fn read_memory(&mut self, LineChunk { lines, summary }: &LineChunk) -> Result<(), Stop> {

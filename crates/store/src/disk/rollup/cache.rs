@@ -1,7 +1,7 @@
 //! The cached rollups of a store, and the record of the scans that a rollup would have saved.
 //!
-//! Invariant: the entries stay within the cache's limit, and belong to current runs. A rollup that
-//! a read is using is not evicted, so it still counts against the limit.
+//! Invariant: the entries stay within the cache's limit, and none belongs to a removed run. A
+//! rollup that a read is using is not evicted, so it still counts against the limit.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -11,20 +11,40 @@ use metrics::Counter;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::{KeyKind, Rollup};
+use crate::disk::memtable::excerpt::LinesId;
 use headcount_model::ItemHash;
 use headcount_telemetry::{self as telemetry, GaugeShare};
 
 /// The memory of an entry without its rollup, in a hash table that is less than half full.
-const ENTRY_BYTES: usize = 192;
+const ENTRY_BYTES: usize = 224;
 /// How many scans follow a rollup that did not fit, before the next attempt to build it.
 const RETRY_SCANS: u32 = 64;
 /// The greatest limit. Offsets in a rollup have 32 bits.
 const BYTES_MAX: usize = 2 << 30;
 
+/// Lines that never change.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(crate) enum Source {
+    /// The run with this number.
+    Run(u64),
+    /// Some of a tenant's full chunks in a memtable.
+    Chunks(LinesId, Range<usize>),
+}
+
+impl Source {
+    /// `None` for the chunks of a memtable.
+    fn is_among(&self, runs: &[u64]) -> Option<bool> {
+        match self {
+            Self::Run(number) => Some(runs.contains(number)),
+            Self::Chunks(..) => None,
+        }
+    }
+}
+
 /// Which lines a rollup stands for.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Key {
-    pub(crate) run: u64,
+    pub(crate) source: Source,
     /// The hash of the tenant, the meter and the dimension.
     pub(crate) subject: ItemHash,
     pub(crate) kind: KeyKind,
@@ -62,6 +82,13 @@ struct Entries {
 }
 
 impl Entries {
+    fn touch(&mut self, key: &Key) -> Option<Known> {
+        let (known, used) = self.map.get_mut(key)?;
+        self.tick += 1;
+        *used = self.tick;
+        Some(known.clone())
+    }
+
     fn retain(&mut self, is_kept: impl Fn(&Key, &Known, u64) -> bool) {
         self.map
             .retain(|key, (known, used)| is_kept(key, known, *used));
@@ -90,7 +117,7 @@ impl Entries {
 
     /// Returns whether the entry was stored.
     fn insert(&mut self, key: Key, known: Known, bytes_max: usize) -> bool {
-        if !self.runs.contains(&key.run) {
+        if key.source.is_among(&self.runs) == Some(false) {
             return false;
         }
         self.bytes -= self.map.remove(&key).map_or(0, |(old, _)| old.bytes());
@@ -136,27 +163,34 @@ impl RollupCache {
         }
     }
 
-    /// Sets the numbers of the current runs, and drops the entries of all other runs.
+    /// Sets the numbers of the current runs. A change drops the entries of all other runs, and of
+    /// all memtables, since one of them may have been flushed.
     pub(crate) fn set_runs(&self, runs: Vec<u64>) {
         let mut entries = self.entries.lock();
-        if entries.runs.iter().any(|run| !runs.contains(run)) {
-            entries.retain(|key, _, _| runs.contains(&key.run));
+        if entries.runs != runs {
+            entries.retain(|key, _, _| key.source.is_among(&runs) == Some(true));
         }
         entries.runs = runs;
     }
 
     pub(crate) fn get(&self, key: &Key) -> Option<Known> {
-        let Entries { map, tick, .. } = &mut *self.entries.lock();
-        *tick += 1;
-        let known = map.get_mut(key).map(|(known, used)| {
-            *used = *tick;
-            known.clone()
-        });
+        let known = self.entries.lock().touch(key);
         match known {
             Some(Known::Built(_)) => self.hits.increment(1),
             _ => self.misses.increment(1),
         }
         known
+    }
+
+    /// The rollups of all `keys`, if none is missing. Counts no miss, because a full read follows.
+    pub(crate) fn get_all(&self, keys: &[Key]) -> Option<Vec<Arc<Rollup>>> {
+        let mut entries = self.entries.lock();
+        let built = |key| match entries.touch(key)? {
+            Known::Built(rollup) => Some(rollup),
+            Known::DueAfter(_) => None,
+        };
+        let all: Option<Vec<_>> = keys.iter().map(built).collect();
+        all.inspect(|all| self.hits.increment(all.len() as u64))
     }
 
     /// Records that a read has scanned the key's lines.
@@ -204,7 +238,7 @@ mod tests {
 
     fn key(run: u64) -> Key {
         Key {
-            run,
+            source: Source::Run(run),
             subject: ItemHash::of_id("subject"),
             kind: KeyKind::Text,
             times_ms: 0..1,

@@ -1,5 +1,6 @@
-//! Rollups: for each value of one dimension, the signed count and sum of some lines. Runs are
-//! immutable, so the rollup of a tenant's meter in one run and period can be [cached](cache).
+//! Rollups: for each value of one dimension, the signed count and sum of some lines. Runs and a
+//! memtable's full chunks are immutable, so their rollups for a tenant, meter and period can be
+//! [cached](cache).
 //!
 //! Invariant: adding a rollup equals adding its lines. So an entry is left out only if both its
 //! count and its sum are 0: a run with a corrected amount has a count of 0 and the difference.

@@ -25,11 +25,6 @@ impl Shared {
         version: Arc<Version>,
         may_continue: &MayContinue,
     ) -> Result<Scan<Metered>, StoreError> {
-        version
-            .frozen
-            .iter()
-            .for_each(|frozen| begun.add(&frozen.read().meters));
-        begun.rollups = Some(Arc::clone(&self.rollups));
         // Another thread would make a simulation depend on its timing.
         let has_threads = self.background == Background::Threads;
         begun.threads = if has_threads {

@@ -213,7 +213,13 @@ impl StoreReader for DiskReader {
         }
         let erased = Arc::clone(committed.erased());
         let mut begun = Begun::new(question.clone(), erased, committed.reading_ids());
-        begun.add(&version.memtable.read().meters);
+        begun.rollups = Some(Arc::clone(&shared.rollups));
+        for memtable in version.memtables() {
+            begun.add(&memtable.read().meters);
+        }
+        if let Some(found) = begun.finish_quickly(&version.runs) {
+            return PendingRead::Known(Scan::Done(found));
+        }
         self.read(true, move |_| shared.answer(begun, version, &may_continue))
     }
 

@@ -228,6 +228,7 @@ impl Known {
         };
         let each = all
             .into_iter()
+            .filter(|((tenant, _), _)| asked.tenants.iter().any(|span| span.has(tenant.as_str())))
             .map(|(key, cells)| (key, cells.map(value).into()));
         each.collect()
     }
@@ -348,7 +349,21 @@ impl Known {
             by: Vec::new(),
             ..grouped.clone()
         };
-        for asked in [filtered, grouped, distinct] {
+        let of_one = |asked: &PageOf| PageOf {
+            tenants: vec![TenantSpan::One(tenant(1 + turn % 2))],
+            ..asked.clone()
+        };
+        let total = PageOf {
+            by: Vec::new(),
+            ..of_one(&grouped)
+        };
+        for asked in [
+            total,
+            filtered.clone(),
+            of_one(&filtered),
+            grouped,
+            distinct,
+        ] {
             self.check_twice(stores, &asked);
         }
     }
@@ -790,6 +805,41 @@ fn a_rollup_is_built_by_the_second_read_serves_later_ends_and_goes_with_its_run(
     store.purge_readings().expect("begun");
     store.rest();
     assert_eq!(store.shared.rollups.built(), 0);
+}
+
+#[test]
+fn a_repeated_total_needs_no_disk_while_posts_fill_the_memtable() {
+    let options = DiskOptions {
+        memory_bytes_max: 16 << 20,
+        segment_bytes_max: 8 << 20,
+        ..sample::options()
+    };
+    let (mut store, mut known) = (open_with(&SimFiles::new(), options), Known::default());
+    known.commit(&mut store, &many(1, 0..600, 0));
+    store.checkpoint().expect("frozen");
+    store.rest();
+    for round in 0..8 {
+        // Half of them correct earlier readings.
+        let ids = 400 + 200 * round..800 + 200 * round;
+        known.commit(&mut store, &many(1, ids, 1 + u64::from(round)));
+        for filter in [Default::default(), filter(2)] {
+            let asked = PageOf {
+                tenants: vec![TenantSpan::One(tenant(1))],
+                filter,
+                limits: (1, 9),
+                ..total_between(0, 9 * QUARTER_MS)
+            };
+            known.check_twice(&[store.reader()], &asked);
+            let (version, mut begun) = (
+                store.shared.version(),
+                Begun::new(asked.into(), Arc::default(), 0),
+            );
+            begun.add(&version.memtable.read().meters);
+            let scanned = begun.finish(&version.runs, &|_| false).expect("read");
+            begun.rollups = Some(Arc::clone(&store.shared.rollups));
+            assert_eq!(begun.finish_quickly(&version.runs), scanned);
+        }
+    }
 }
 
 #[test]
