@@ -45,7 +45,8 @@ const methods = {
     }),
   async spend(given, deadline) {
     try {
-      const { mayCount, ...result } = await client.spend(given, { deadlineMs: deadline && deadline * 1000 });
+      const spend = { ...given, time: given.time && new Date(given.time) };
+      const { mayCount, ...result } = await client.spend(spend, { deadlineMs: deadline && deadline * 1000 });
       return { ...result, may_count: mayCount };
     } catch (error) {
       if (error instanceof TypeError || error instanceof RangeError) return { invalid: error.message };

@@ -24,7 +24,7 @@ async def add_reading(client: Any, given: dict[str, Any]) -> Any:
 
 
 async def spend(client: Any, given: dict[str, Any], deadline: float | None = None) -> Any:
-    time = datetime.fromisoformat(given["time"]) if "time" in given else None
+    time = datetime.fromtimestamp(given["time"] / 1000, timezone.utc) if "time" in given else None
     try:
         limits = [headcount.Limit(**keywords(it)) for it in given["limits"]]
         result = client.spend(**{**given, "time": time, "limits": limits}, deadline=deadline)

@@ -1,4 +1,4 @@
-"""`spend` in Python and TypeScript.
+"""`spend` in all clients.
 
 Invariant: a spend that is not admitted either reports `may_count`, or leaves the total unchanged.
 """
@@ -12,11 +12,12 @@ from types import SimpleNamespace
 import pytest
 from harness import WAIT_MAX_S, answer, problem
 
-each_client = pytest.mark.parametrize("client", ["python", "asyncio", "typescript"], indirect=True)
+BUSY = {"type": "urn:headcount:problem:overloaded", "detail": "busy"}
 
 
 def spend(id, tokens, **limit):
-    return {"tenant": "a", "id": id, "values": {"tokens": tokens}, "limits": [{"meter": "tokens", "max": 10, **limit}]}
+    limits = [{"meter": "tokens", "max": 10, **limit}]
+    return {"tenant": "a", "id": str(id), "values": {"tokens": tokens}, "limits": limits}
 
 
 def outcome(result):
@@ -27,6 +28,10 @@ def outcome(result):
     return verdicts[result["admitted"], result["repeat"]], result["may_count"]
 
 
+def milliseconds(time):
+    return time if isinstance(time, int) else round(datetime.fromisoformat(time).timestamp() * 1000)
+
+
 def total(service):
     return service.http.get("/items/a/meters/tokens?from=2025-01-01").json()["total"]
 
@@ -35,7 +40,6 @@ def lose_answer(forward):
     forward()
 
 
-@each_client
 def test_a_refusal_is_a_result_and_amounts_are_exact(client, service, proxy):
     assert outcome(client("spend", spend(1, 0.1))) == ("admitted", False)
     assert outcome(client("spend", spend(1, 0.1))) == ("repeat", False)
@@ -47,13 +51,13 @@ def test_a_refusal_is_a_result_and_amounts_are_exact(client, service, proxy):
     assert proxy.seen[-1].tokens == proxy.seen[1].response.json()["after"]
 
 
-@each_client
 def test_every_field_of_a_limit_applies(client):
     def exceeded(id, user, day):
         period = {"from": f"2025-05-{day}", "to": f"2025-05-{day + 1}", "tz": "Asia/Tokyo"}
         daily = {"meter": "tokens", "max": 1, "measure": "count", "where": {"user": user}, **period}
         seats = {"meter": "tokens", "max": 2, "measure": "distinct", "of": "user"}
-        more = {"time": f"2025-05-{day}T01:00:00+09:00", "dimensions": {"user": user}, "limits": [daily, seats]}
+        time = milliseconds(f"2025-05-{day}T01:00:00+09:00")
+        more = {"time": time, "dimensions": {"user": user}, "limits": [daily, seats]}
         return [it["exceeded"] for it in client("spend", {**spend(id, 5), **more})["limits"]]
 
     for id, (user, day) in enumerate([("ann", 14), ("b:ö", 14), ("ann", 13), ("ann", 15)]):
@@ -62,17 +66,59 @@ def test_every_field_of_a_limit_applies(client):
     assert exceeded(9, "eve", 14) == [False, True]
 
 
-@each_client
 def test_retries_send_the_same_bytes_and_an_admission_ends_the_doubt(client, service, proxy, second):
     client.open(proxy, second)
     proxy.faults, second.faults = [lose_answer], [problem(503, "overloaded")]
     result = client("spend", spend(1, 10))
     assert (outcome(result), total(service)) == (("repeat", False), "10")
     (body,) = {seen.body for seen in proxy.seen + second.seen}
-    assert datetime.fromisoformat(result["time"]) == datetime.fromisoformat(json.loads(body)["time"])
+    assert milliseconds(result["time"]) == milliseconds(json.loads(body)["time"])
 
 
-@each_client
+def test_a_503_delays_no_other_call_but_a_rate_limit_does(client, proxy):
+    # Without retries, a call fails instead of waiting for a paused coordinator.
+    client.open(proxy, retry_for=0)
+    proxy.faults = [answer(503, json=BUSY, headers={"Retry-After": "10"})]
+    assert outcome(client("spend", spend(1, 1))) == (503, True)
+    assert outcome(client("spend", {**spend(1, 1), "tenant": "b"})) == ("admitted", False)
+    client("add", "a", "item")
+    assert client("flush") is None
+    proxy.faults = [answer(429, json=BUSY, headers={"Retry-After": "10"})]
+    assert [outcome(client("spend", spend(id, 1))) for id in (2, 3)] == [(429, False)] * 2
+
+
+def test_after_a_503_a_spend_tries_the_next_url_and_then_obeys_retry_after(client, proxy, second):
+    client.open(proxy, second)
+    proxy.faults = [answer(503, json=BUSY, headers={"Retry-After": "1"})]
+    second.faults = [answer(503, json=BUSY, headers={"Retry-After": "10"})]
+    assert outcome(client("spend", spend(1, 1))) == ("admitted", False)
+    (first, retry), (elsewhere,) = proxy.seen, second.seen
+    assert first.at < elsewhere.at < retry.at
+    assert retry.at - first.at >= 1
+
+
+def test_a_spend_skips_a_coordinator_that_is_not_upgraded(client, proxy, second):
+    older = problem(404, "not-found")
+    for faults, expected in [
+        ([], ("refused", False)),
+        ([problem(503, "overloaded")], ("refused", True)),
+        ([older], (404, False)),
+    ]:
+        client.open(proxy, second)
+        proxy.faults, second.faults = [older] * 100, faults
+        assert outcome(client("spend", spend(1, 11))) == expected
+        assert not second.faults
+
+
+def test_a_coordinator_that_is_not_upgraded_still_gets_posts(client, proxy, second):
+    client.open(proxy, second, retry_for=0)
+    proxy.faults = [problem(404, "not-found")]
+    assert outcome(client("spend", spend(1, 1))) == ("admitted", False)
+    second.faults = [problem(503, "overloaded")]
+    client("add", "a", "item")
+    assert (client("flush"), len(proxy.seen)) == (None, 2)
+
+
 def test_a_refusal_or_error_reports_an_earlier_unknown_outcome(client, proxy):
     for fault, may_count in [
         (lose_answer, True),
@@ -86,7 +132,6 @@ def test_a_refusal_or_error_reports_an_earlier_unknown_outcome(client, proxy):
         assert outcome(client("spend", spend(1, 11))) == (403, may_count)
 
 
-@each_client
 def test_a_void_cancels_a_spend_whose_answer_was_lost(client, service, proxy):
     client.open(proxy, retry_for=0)
     proxy.faults = [lose_answer]
@@ -94,11 +139,10 @@ def test_a_void_cancels_a_spend_whose_answer_was_lost(client, service, proxy):
     assert (outcome(error), total(service)) == ((None, True), "4")
     assert "void its id" in error["message"]
     client.open(proxy)
-    client("void_readings", "a", [1])
+    client("void_readings", "a", ["1"])
     assert (outcome(client("spend", spend(1, 4))), total(service)) == ((409, False), "0")
 
 
-@each_client
 def test_a_deadline_leaves_a_doubt_only_after_a_request(client, proxy):
     assert (outcome(client("spend", spend(1, 1), 0)), proxy.seen) == ((None, False), [])
     released = threading.Event()
@@ -113,7 +157,6 @@ def test_a_deadline_leaves_a_doubt_only_after_a_request(client, proxy):
     assert "deadline" in error["message"]
 
 
-@each_client
 def test_a_refused_connection_leaves_no_doubt(client, proxy):
     with socket.socket() as unused:
         unused.bind(("127.0.0.1", 0))
@@ -124,29 +167,34 @@ def test_a_refused_connection_leaves_no_doubt(client, proxy):
         assert outcome(client("spend", spend(1, 11))) == ("refused", False)
 
 
-@each_client
-def test_a_foreign_response_is_no_decision(client, proxy):
+def test_a_foreign_response_is_no_decision(client, proxy, request):
+    # Rust's `ClientError::Unexpected` has no status, and Rust takes a proxy's 4xx as proof that nothing was stored.
+    in_rust = {200: (None, True), 402: (402, False)}
+    is_rust = request.node.callspec.params["client"] == "rust"
     for status, body in [(200, {}), (200, {"limits": []}), (402, {"limits": []})]:
         proxy.faults = [answer(status, json=body)]
-        assert outcome(client("spend", spend(1, 1))) == (status, True)
+        assert outcome(client("spend", spend(1, 1))) == (in_rust[status] if is_rust else (status, True))
 
 
-@each_client
-def test_errors_name_their_cause(client, proxy):
+# Rust's compiler rejects a mistyped field, and its errors have no `code`.
+@pytest.mark.parametrize("client", ["python", "asyncio", "typescript"], indirect=True)
+def test_a_mistyped_spend_is_not_sent_and_a_rejection_has_a_code(client, proxy):
     assert "form" in client("spend", spend(1, 1, form="2025-05-01"))["invalid"]
     assert "max" in client("spend", spend(1, 1, max=None))["invalid"]
-    assert "revision" in client("spend", {**spend(1, 1), "time": "2025-05-01T00:00:00+00:00", "revision": 1})["invalid"]
+    assert "revision" in client("spend", {**spend(1, 1), "time": 1_746_057_600_000, "revision": 1})["invalid"]
     assert not proxy.seen
-    error = client("spend", spend(1, 1, meter="tokns"))
-    assert outcome(error) == (422, False)
-    assert "tokns" in error["message"]
-    proxy.faults = [problem(404, "not-found")]
-    assert "single node" in client("spend", spend(1, 1))["message"]
     client("erase", "a")
     assert client("spend", spend(1, 1))["code"] == "tenant-erased"
 
 
-@each_client
+def test_errors_name_their_cause(client, proxy):
+    error = client("spend", spend(1, 1, meter="tokns"))
+    assert outcome(error) == (422, False)
+    assert "tokns" in error["message"]
+    proxy.faults = [problem(404, "not-found")]
+    assert "upgrade the service" in client("spend", spend(1, 1))["message"]
+
+
 def test_a_spend_neither_flushes_nor_is_queued(client, service, proxy):
     client("add_reading", {"tenant": "a", "id": "queued", "values": {"tokens": 100}, "time": None})
     assert outcome(client("spend", spend(1, 10))) == ("admitted", False)

@@ -49,7 +49,9 @@ function explanation(target: string, { status, message }: RequestError): string 
   const canRank = OF_METERS.test(target) && !OF_LISTS.test(target);
   if (canRank && message.startsWith('400: Unknown parameter "top"')) return lacks("rankings");
   if (status !== 404) return undefined;
-  if (target === "/spend") return `spends need a single node of a release after 0.6: ${message.replace("404: ", "")}`;
+  if (target === "/spend") {
+    return `spends need a release after 0.6, so upgrade the service: ${message.replace("404: ", "")}`;
+  }
   if (feature) return `${lacks(feature)}; or the URL is not that of a coordinator, or a proxy hides the path`;
   if (!/^\/tenant[/?]/.test(target)) return undefined;
   return (

@@ -25,10 +25,21 @@ const PASSWORD_REQUIRED =
 /** How many addresses of a URL may hang, each for a whole timeout, before an attempt fails. */
 const TURNS_MAX = 4;
 
-interface Coordinator extends Endpoint {
-  readonly addresses: Addresses;
+interface Pause {
   readyAt: number;
   error?: RequestError;
+}
+
+interface Coordinator extends Endpoint, Pause {
+  readonly addresses: Addresses;
+}
+
+/** The failed attempts of one request. */
+interface Failures {
+  readonly isSpend: boolean;
+  readonly errors: Map<Coordinator, RequestError>;
+  /** These pauses delay only this request. */
+  readonly pauses: Map<Coordinator, Pause>;
 }
 
 /** Counts the requests that may have taken effect: all that were sent and did not get the service's own 4xx. */
@@ -100,19 +111,19 @@ export class Transport {
     if (body) headers["Content-Type"] = contentType;
     if (held.length > 0) headers["Headcount-After"] = held.join();
     const retryUntil = performance.now() + this.retryForMs;
-    const errors = new Map<Coordinator, RequestError>();
+    const failures: Failures = { isSpend: path === "/spend", errors: new Map(), pauses: new Map() };
     for (let attempts = 0; ; attempts++) {
       const now = performance.now();
-      const node = this.coordinators.reduce((best, it) => (Math.max(it.readyAt, now) < best.readyAt ? it : best));
-      const wait = Math.max(0, node.readyAt - now);
+      const { node, pause } = this.#readyFirst(failures, now);
+      const wait = Math.max(0, pause.readyAt - now);
       // A coordinator that hangs must not use up the turn of the others.
       const hasTurn = attempts < this.coordinators.length && wait === 0;
-      if (node.error && !hasTurn && (now + wait > retryUntil || (once && node.error.status !== 429))) {
+      if (pause.error && !hasTurn && (now + wait > retryUntil || (once && pause.error.status !== 429))) {
         // That a coordinator is down says more than that another URL leads elsewhere.
-        throw [node.error, ...errors.values()].find((error) => error.retryable) ?? node.error;
+        throw [pause.error, ...failures.errors.values()].find((error) => error.retryable) ?? pause.error;
       }
-      if (deadline.isWithin(wait)) throw deadline.error(wait > 0 ? node.error : undefined);
-      await sleepUntil(node.readyAt);
+      if (deadline.isWithin(wait)) throw deadline.error(wait > 0 ? pause.error : undefined);
+      await sleepUntil(pause.readyAt);
 
       const authorization = node.authorization ?? this.#bearer;
       const authorized = authorization ? { ...headers, Authorization: authorization } : headers;
@@ -122,7 +133,7 @@ export class Transport {
       if ("answer" in outcome) return outcome.answer;
       const error = explain(path, outcome.error);
       if (hasHalves && error.status === 408) throw error;
-      this.#note(errors, node, error, Math.max(backoffMs(attempts), outcome.retryAfterMs));
+      this.#note(failures, node, error, Math.max(backoffMs(attempts), outcome.retryAfterMs));
     }
   }
 
@@ -135,17 +146,33 @@ export class Transport {
     this.coordinators.push(...this.coordinators.splice(index, 1));
   }
 
+  /** The coordinator that a request may ask first, with the later of the shared pause and the request's own. */
+  #readyFirst({ pauses }: Failures, now: number): { node: Coordinator; pause: Pause } {
+    const choices = this.coordinators.map((node) => {
+      const own = pauses.get(node);
+      return { node, pause: own && own.readyAt > node.readyAt ? own : node };
+    });
+    return choices.reduce((best, it) => (Math.max(it.pause.readyAt, now) < best.pause.readyAt ? it : best));
+  }
+
   /** Leaves a coordinator alone after its error, or throws the error if no retry can help. */
-  #note(errors: Map<Coordinator, RequestError>, node: Coordinator, error: RequestError, pauseMs: number): void {
+  #note({ isSpend, errors, pauses }: Failures, node: Coordinator, error: RequestError, pauseMs: number): void {
+    // A spend's 503 may concern only its tenant, and a coordinator without spends serves other requests.
+    const isOwn = isSpend && (error.status === 503 || error.status === 404);
+    const needsAnotherUrl = (it: RequestError) => isAstray(it) || (isSpend && it.status === 404);
     errors.set(node, error);
-    if (!isAstray(error) && !error.retryable) throw error;
-    if ([...errors.values()].filter(isAstray).length === this.coordinators.length) {
-      for (const it of this.coordinators) Object.assign(it, { error: undefined, readyAt: 0 });
+    if (!needsAnotherUrl(error) && !error.retryable) throw error;
+    if ([...errors.values()].filter(needsAnotherUrl).length === this.coordinators.length) {
+      if (!isOwn) for (const it of this.coordinators) Object.assign(it, { error: undefined, readyAt: 0 });
       throw error;
     }
-    const pause = { error, readyAt: performance.now() + (isAstray(error) ? BACKOFF_MAX_MS : pauseMs) };
-    // A rate limit is meant for the key, so failing over would evade it.
-    for (const paused of error.status === 429 ? this.coordinators : [node]) Object.assign(paused, pause);
+    const pause = { error, readyAt: performance.now() + (needsAnotherUrl(error) ? BACKOFF_MAX_MS : pauseMs) };
+    if (isOwn) {
+      pauses.set(node, pause);
+    } else {
+      // A rate limit is meant for the key, so failing over would evade it.
+      for (const paused of error.status === 429 ? this.coordinators : [node]) Object.assign(paused, pause);
+    }
     if (error.status !== 429) this.demote(this.coordinators.indexOf(node));
   }
 

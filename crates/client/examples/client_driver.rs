@@ -2,12 +2,13 @@
 //!
 //! Invariant: each line of input gets one line of output, as `clients/tests/harness.py` describes.
 
+use std::collections::BTreeMap;
 use std::io::{self, Write as _};
 use std::time::{Duration, SystemTime};
 
 use headcount_client::{
-    Client, ClientError, DeliveryError, Item, MeterRequest, Options, Pages, ReadError, Reading,
-    ReadingsRequest, UsageRequest,
+    Client, ClientError, DeliveryError, Item, Limit, MeterRequest, Options, Pages, ReadError,
+    Reading, ReadingsRequest, UsageRequest,
 };
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -135,6 +136,7 @@ async fn run_on_meters(client: &Client, call: &Value) -> Result<Value, Value> {
             Ok(()) => Value::Null,
             Err(error) => json!({"invalid": error.to_string()}),
         },
+        "spend" => spend(client, &call[1], call[2].as_f64()).await,
         "void_readings" => {
             let voided = client.void_readings(tenant, texts(&call[2])).await;
             voided.map_err(undelivered)?.into()
@@ -169,6 +171,53 @@ async fn run_on_meters(client: &Client, call: &Value) -> Result<Value, Value> {
         }
         _ => json!("unknown method"),
     })
+}
+
+async fn spend(client: &Client, given: &Value, deadline_s: Option<f64>) -> Value {
+    let client = match deadline_s {
+        Some(seconds) => client.with_deadline(Duration::from_secs_f64(seconds)),
+        None => client.clone(),
+    };
+    let limits = given["limits"].as_array().into_iter().flatten();
+    let limits: Vec<Limit> = limits.map(limit).collect();
+    match client.spend(reading(given), &limits).await {
+        Ok(outcome) => json!({
+            "admitted": outcome.admitted,
+            "repeat": outcome.repeat,
+            "limits": outcome.limits,
+            "time": json!(outcome.reading)["time"],
+            "may_count": outcome.may_count,
+        }),
+        Err(failure) => {
+            let status = match failure.error {
+                ClientError::Refused { status, .. } | ClientError::Unavailable { status, .. } => {
+                    Some(status)
+                }
+                _ => None,
+            };
+            let message = failure.to_string();
+            json!({"status": status, "may_count": failure.may_count, "message": message})
+        }
+    }
+}
+
+fn limit(given: &Value) -> Limit {
+    let texts: BTreeMap<String, String> = fields(given).collect();
+    let text = |name: &str| texts.get(name).cloned().unwrap_or_default();
+    let mut limit = match text("measure").as_str() {
+        "count" => Limit::count(text("meter"), text("max")),
+        "distinct" => Limit::distinct(text("meter"), text("of"), text("max")),
+        _ => Limit::sum(text("meter"), text("max")),
+    };
+    for (name, value) in texts {
+        limit = match name.as_str() {
+            "from" => limit.from(value),
+            "to" => limit.to(value),
+            "tz" => limit.tz(value),
+            _ => limit,
+        };
+    }
+    fields(&given["where"]).fold(limit, |limit, (name, value)| limit.filter(name, value))
 }
 
 /// The fields of an object that are not null, as text.

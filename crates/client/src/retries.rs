@@ -4,6 +4,7 @@
 //! Invariant: only a request that may succeed later or elsewhere is sent again, only for a limited
 //! time, and never before its coordinator's `Retry-After`, up to a limit.
 
+use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +29,27 @@ struct Pause {
     error: ClientError,
 }
 
+impl Pause {
+    fn new(error: ClientError, backoff: Duration, now: Instant) -> Self {
+        let asked = match error {
+            ClientError::Unavailable { retry_after, .. } => retry_after,
+            _ => None,
+        };
+        let jitter = f64::from(RandomState::new().hash_one(now) as u8) / 512.0;
+        Self {
+            since: now,
+            backoff: backoff.mul_f64(0.5 + jitter),
+            asked: asked.unwrap_or_default().min(RETRY_AFTER_MAX),
+            error,
+        }
+    }
+
+    fn remaining(&self, now: Instant) -> Duration {
+        let length = self.backoff.max(self.asked);
+        length.saturating_sub(now - self.since)
+    }
+}
+
 /// The coordinators of a client, by number. Its requests share what they learn about them.
 #[derive(Debug)]
 pub(crate) struct Coordinators {
@@ -47,43 +69,12 @@ impl Coordinators {
         self.current = (self.current + 1) % self.pauses.len();
     }
 
-    /// Chooses the coordinator that is ready first, preferably the current one.
-    fn choose(&mut self, now: Instant, except: &[usize]) -> (usize, Duration) {
-        let wait = |node: &usize| match &self.pauses[*node] {
-            Some(pause) => pause
-                .backoff
-                .max(pause.asked)
-                .saturating_sub(now - pause.since),
-            None => Duration::ZERO,
-        };
-        let nodes = (self.current..self.pauses.len()).chain(0..self.current);
-        let nodes = nodes.filter(|node| !except.contains(node));
-        let node = nodes.min_by_key(wait).unwrap_or_default();
-        self.current = node;
-        (node, wait(&node))
-    }
-
-    fn pause(&mut self, node: usize, backoff: Duration, error: ClientError, now: Instant) {
-        let (is_limited, asked) = match error {
-            ClientError::Unavailable {
-                status,
-                retry_after,
-                ..
-            } => (status == 429, retry_after),
-            _ => (false, None),
-        };
-        let jitter = f64::from(RandomState::new().hash_one(node) as u8) / 512.0;
-        let pause = Some(Pause {
-            since: now,
-            backoff: backoff.mul_f64(0.5 + jitter),
-            asked: asked.unwrap_or_default().min(RETRY_AFTER_MAX),
-            error,
-        });
-        if is_limited {
+    fn pause(&mut self, node: usize, pause: Pause) {
+        if matches!(pause.error, ClientError::Unavailable { status: 429, .. }) {
             // A rate limit is meant for the key, so failing over would evade it.
-            self.pauses.fill(pause);
+            self.pauses.fill(Some(pause));
         } else {
-            self.pauses[node] = pause;
+            self.pauses[node] = Some(pause);
             self.current = (node + 1) % self.pauses.len();
         }
     }
@@ -98,8 +89,10 @@ pub struct Retries {
     begun: Instant,
     limit: Duration,
     failures: usize,
-    /// The URLs at which something else than a coordinator has answered.
-    foreign: Vec<usize>,
+    /// The URLs that lead to no coordinator, or to a coordinator without this request's route.
+    skipped: Vec<usize>,
+    /// The pauses that delay only this request, by coordinator.
+    own_pauses: BTreeMap<usize, Pause>,
     backoff: Duration,
 }
 
@@ -117,7 +110,8 @@ impl Retries {
             begun: Instant::now(),
             limit,
             failures: 0,
-            foreign: Vec::new(),
+            skipped: Vec::new(),
+            own_pauses: BTreeMap::new(),
             backoff: BACKOFF_MIN,
         }
     }
@@ -132,37 +126,78 @@ impl Retries {
 
     fn after_at(&mut self, error: ClientError, now: Instant) -> Result<Duration, ClientError> {
         if error.is_foreign() {
-            self.foreign.push(self.node);
-            let has_others = self.foreign.len() < self.coordinators.lock().pauses.len();
-            return if has_others {
-                self.choose(now)
-            } else {
-                Err(error)
-            };
+            return self.skip(error, now);
         }
         if !error.is_retryable() {
             return Err(error);
         }
-        let (node, backoff) = (self.node, self.backoff);
-        self.coordinators.lock().pause(node, backoff, error, now);
-        self.failures += 1;
-        self.backoff = BACKOFF_MAX.min(backoff * 2);
+        let pause = self.next_pause(error, now);
+        self.coordinators.lock().pause(self.node, pause);
         self.choose(now)
     }
 
-    /// Chooses the coordinator of the next attempt. Returns the delay before it.
-    pub(crate) fn choose(&mut self, now: Instant) -> Result<Duration, ClientError> {
+    /// Like [`Self::after`], for a spend. A 503 may concern only the spend's tenant, and a 404
+    /// comes from a coordinator that is not upgraded yet. Neither delays other requests.
+    pub(crate) fn after_spend(
+        &mut self,
+        error: ClientError,
+        now: Instant,
+    ) -> Result<Duration, ClientError> {
+        match error {
+            ClientError::Refused { status: 404, .. } => self.skip(error, now),
+            ClientError::Unavailable { status: 503, .. } => {
+                let pause = self.next_pause(error, now);
+                self.own_pauses.insert(self.node, pause);
+                self.choose(now)
+            }
+            _ => self.after_at(error, now),
+        }
+    }
+
+    /// Makes the client's next request begin at another coordinator.
+    pub(crate) fn prefer_another(&self) {
         let mut coordinators = self.coordinators.lock();
-        let (node, wait) = coordinators.choose(now, &self.foreign);
-        self.node = node;
+        coordinators.current = (self.node + 1) % coordinators.pauses.len();
+    }
+
+    /// Continues without the present coordinator, or fails with `error` if no other is left.
+    fn skip(&mut self, error: ClientError, now: Instant) -> Result<Duration, ClientError> {
+        self.skipped.push(self.node);
+        if self.skipped.len() >= self.coordinators.lock().pauses.len() {
+            return Err(error);
+        }
+        self.choose(now)
+    }
+
+    fn next_pause(&mut self, error: ClientError, now: Instant) -> Pause {
+        let pause = Pause::new(error, self.backoff, now);
+        self.failures += 1;
+        self.backoff = BACKOFF_MAX.min(self.backoff * 2);
+        pause
+    }
+
+    /// Chooses the coordinator that is ready first, preferably the current one. Returns the delay
+    /// before the next attempt.
+    pub(crate) fn choose(&mut self, now: Instant) -> Result<Duration, ClientError> {
+        let Coordinators { current, pauses } = &mut *self.coordinators.lock();
+        let pause_of = |node: usize| {
+            let both = pauses[node].iter().chain(self.own_pauses.get(&node));
+            both.max_by_key(|pause| pause.remaining(now))
+        };
+        let wait_for = |node| pause_of(node).map_or(Duration::ZERO, |pause| pause.remaining(now));
+        let nodes = (*current..pauses.len()).chain(0..*current);
+        let nodes = nodes.filter(|node| !self.skipped.contains(node));
+        let node = nodes.min_by_key(|node| wait_for(*node)).unwrap_or_default();
+        (self.node, *current) = (node, node);
+        let wait = wait_for(node);
         let left = match self.failures {
             // A request whose first attempt timed out is retried too.
             0 | 1 => self.limit,
             _ => self.limit.saturating_sub(now - self.begun),
         };
         // A coordinator that hangs must not use up the turn of the others.
-        let has_turn = self.failures < coordinators.pauses.len() && wait.is_zero();
-        if let Some(pause) = coordinators.pauses[node].as_ref().filter(|_| !has_turn)
+        let has_turn = self.failures < pauses.len() && wait.is_zero();
+        if let Some(pause) = pause_of(node).filter(|_| !has_turn)
             && (left.is_zero() || pause.asked.saturating_sub(now - pause.since) > left)
         {
             return Err(pause.error.clone());

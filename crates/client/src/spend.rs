@@ -14,6 +14,7 @@ use super::public::Answer;
 use super::reading::{Reading, check_name};
 
 const LIMIT_EXCEEDED_TYPE: &str = "urn:headcount:problem:limit-exceeded";
+const NEEDS_UPGRADE: &str = "spends need a release after 0.6, so upgrade the service. ";
 const MAY_COUNT: &str = "; the reading may count, so repeat the spend or void its id";
 
 /// The greatest amount that a [spend](crate::Client::spend) may raise a tenant's total to.
@@ -206,7 +207,7 @@ fn with_cause(mut error: ClientError) -> ClientError {
         if let Some((_, cause)) = item_errors.first() {
             detail.clone_from(cause);
         } else if *status == 404 {
-            detail.insert_str(0, "spends need a single node of a release after 0.6. ");
+            detail.insert_str(0, NEEDS_UPGRADE);
         }
     }
     error

@@ -48,7 +48,7 @@ def explain(path: str, status: int, detail: str) -> str:
     if status == 400 and detail.startswith('Unknown parameter "top"'):
         return "the release of the service has no rankings yet, so upgrade the service"
     if status == 404 and path == "/spend":
-        return f"spends need a single node of a release after 0.6: {detail}"
+        return f"spends need a release after 0.6, so upgrade the service: {detail}"
     feature = next((name for paths, name in FEATURES if paths.match(path)), None)
     if status == 404 and feature:
         return (

@@ -57,6 +57,23 @@ class Doubt:
         self.exists |= error.foreign or (error.status or 0) >= 500
 
 
+class _Failures:
+    """The failed attempts of one request, by coordinator."""
+
+    def __init__(self, path: str, count: int) -> None:
+        self._is_spend = path == "/spend"
+        self.errors: dict[int, RequestError] = {}
+        # These pauses delay only this request.
+        self.pauses: list[tuple[float, RequestError | None]] = [(0, None)] * count
+
+    def is_own(self, error: RequestError) -> bool:
+        """A spend's 503 may concern only its tenant, and a coordinator without spends serves other requests."""
+        return self._is_spend and error.status in (404, 503)
+
+    def needs_another_url(self, error: RequestError) -> bool:
+        return is_astray(error) or (self._is_spend and error.status == 404)
+
+
 class Transport:
     def __init__(
         self, urls: Sequence[str], key: str | None, timeout: float, retry_for: float, tls: ssl.SSLContext | None
@@ -104,8 +121,8 @@ class Transport:
         """
         pid = os.getpid()
         pools = self._pools.get(pid) or self._pools.setdefault(pid, self._new_pools())
-        errors: dict[int, RequestError] = {}
-        attempts = self._attempts(errors, once, deadline)
+        failures = _Failures(path, len(self.urls))
+        attempts = self._attempts(failures, once, deadline)
         while True:
             node, wait, backoff = next(attempts)
             if wait:
@@ -125,7 +142,7 @@ class Transport:
                 doubt.note(answer)
             if has_halves and answer.status == 408:
                 raise answer
-            self._note(errors, node, answer, max(backoff, _retry_after(outcome)))
+            self._note(failures, node, answer, max(backoff, _retry_after(outcome)))
 
     async def arequest(
         self,
@@ -141,8 +158,8 @@ class Transport:
         if (pools := self._async_pools.get(loop)) is None:
             pools = [httpx.AsyncClient(**it) for it in self._settings(AsyncPool, _addresses.async_transport)]
             self._async_pools = {loop: pools}
-        errors: dict[int, RequestError] = {}
-        attempts = self._attempts(errors, False, deadline)
+        failures = _Failures(path, len(self.urls))
+        attempts = self._attempts(failures, False, deadline)
         while True:
             node, wait, backoff = next(attempts)
             await asyncio.sleep(wait)
@@ -159,7 +176,7 @@ class Transport:
                 return answer
             if doubt:
                 doubt.note(answer)
-            self._note(errors, node, answer, max(backoff, _retry_after(outcome)))
+            self._note(failures, node, answer, max(backoff, _retry_after(outcome)))
 
     def prefer_next(self) -> None:
         self._current = (self._current + 1) % len(self.urls)
@@ -219,35 +236,36 @@ class Transport:
                     raise attempt.deadline.error() from error
             raise
 
-    def _attempts(
-        self, errors: dict[int, RequestError], once: bool, deadline: Deadline
-    ) -> Iterator[tuple[int, float, float]]:
+    def _attempts(self, failures: _Failures, once: bool, deadline: Deadline) -> Iterator[tuple[int, float, float]]:
         """Yield a coordinator, the wait before asking it, and its backoff if it fails. Raise when time is up."""
         retry_until = time.monotonic() + self.retry_for
         attempts, count = 0, len(self.urls)
         backoffs = iter_backoffs()
         while True:
             now = time.monotonic()
-            waits = [max(0, until - now) for until, _ in self._pauses]
+            pauses = [own if own[0] > shared[0] else shared for own, shared in zip(failures.pauses, self._pauses)]
+            waits = [max(0, until - now) for until, _ in pauses]
             node = self._current = min(((self._current + n) % count for n in range(count)), key=waits.__getitem__)
-            error = self._pauses[node][1]
+            error = pauses[node][1]
             # A coordinator that hangs must not use up the turn of the others.
             has_turn = attempts < count and not waits[node]
             if error and not has_turn and (now + waits[node] > retry_until or (once and error.status != 429)):
                 # That a coordinator is down says more than that another URL leads elsewhere.
-                raise next((it for it in (error, *errors.values()) if it.retryable), error).with_traceback(None)
+                errors = (error, *failures.errors.values())
+                raise next((it for it in errors if it.retryable), error).with_traceback(None)
             if deadline.is_within(waits[node]):
                 cause = error if waits[node] else None
                 raise deadline.error(cause) from cause
             yield node, waits[node], next(backoffs)
             attempts += 1
 
-    def _note(self, errors: dict[int, RequestError], node: int, error: RequestError, backoff: float) -> None:
+    def _note(self, failures: _Failures, node: int, error: RequestError, backoff: float) -> None:
         """Leave a coordinator alone after its error, or raise the error if no retry can help."""
-        errors[node] = error
-        if is_astray(error):
-            if sum(map(is_astray, errors.values())) == len(self.urls):
-                self._pauses = [(0, None)] * len(self.urls)
+        failures.errors[node] = error
+        pauses = failures.pauses if failures.is_own(error) else self._pauses
+        if failures.needs_another_url(error):
+            if sum(map(failures.needs_another_url, failures.errors.values())) == len(self.urls):
+                pauses[:] = [(0, None)] * len(self.urls)
                 raise error
             backoff = BACKOFF_MAX_S
         elif not error.retryable:
@@ -257,7 +275,7 @@ class Transport:
             # A rate limit is meant for the key, so failing over would evade it.
             self._pauses = [pause] * len(self.urls)
         else:
-            self._pauses[node] = pause
+            pauses[node] = pause
             self._current = (node + 1) % len(self.urls)
 
 

@@ -113,9 +113,15 @@ impl Attempts<'_> {
             let timeout = transport.options.timeout.min(left());
             error = match self.send(node, body.clone(), timeout).await {
                 Ok(decision) => return Ok(decision),
+                Err(ClientError::NoAnswer(cause)) if left().is_zero() => {
+                    let error = format!("the deadline has passed: {cause}");
+                    // A tenant's turn can be slow, so the coordinator is not paused.
+                    retries.prefer_another();
+                    return Err(ClientError::NoAnswer(error));
+                }
                 Err(error) => error,
             };
-            delay = retries.after(error.clone())?;
+            delay = retries.after_spend(error.clone(), Instant::now())?;
         }
         Err(error)
     }
