@@ -107,6 +107,7 @@ impl Tools {
             match run.contender {
                 REPLICATED | ASYNCHRONOUS => {}
                 BROKER => return self.broker(&shared.broker_url),
+                _ if run.work.usage.is_some() => return self.usage_on_cluster(run, shared),
                 _ => return self.load(run, &Target::Http(shared.url.clone()), results),
             }
         }
@@ -183,6 +184,13 @@ impl Tools {
             .arg(&self.headcount);
         command.args(options.split_whitespace()).current_dir(dir);
         self.result(command)
+    }
+
+    /// Runs the work's script against the coordinator of a running cluster.
+    fn usage_on_cluster(&self, run: Run<'_>, cluster: &Shared) -> Result<Value, String> {
+        let (_, port) = cluster.url.rsplit_once(':').ok_or("the URL has no port")?;
+        let options = run.work.usage.as_deref().unwrap_or_default();
+        self.usage(run, &format!("{options} --port {port}"), &self.scratch)
     }
 
     /// Runs a shell script of the checkout that starts its own server.

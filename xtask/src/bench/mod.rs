@@ -45,6 +45,14 @@ const PLOTTED: &str = "plot";
 /// The tables that a run prints if it does not publish.
 const PRINTED: [&str; 2] = ["speed", "size"];
 
+/// The fields of a result that can have its main rate, which a run prints as its progress.
+const RATES: [&str; 4] = [
+    "/items_per_s",
+    "/requests_per_s",
+    "/largest/spends_per_s",
+    "/settled/spends_per_s",
+];
+
 /// What `cargo xtask bench` is asked for.
 #[derive(Debug, Args)]
 pub struct Options {
@@ -245,8 +253,8 @@ impl Benchmark<'_> {
             check(&self.tools.stop)?;
             match measured {
                 Ok(result) => {
-                    let rate = |field| result[field].as_f64().unwrap_or(0.0);
-                    let rate = rate("items_per_s").max(rate("requests_per_s"));
+                    let rate = |field: &&str| result.pointer(field)?.as_f64();
+                    let rate = RATES.iter().filter_map(rate).fold(0.0, f64::max);
                     let took = started.elapsed();
                     println!("round {round}: {key:<30} {rate:>12.0}/s in {took:.1?}");
                     self.results.add(&key, round, result);

@@ -198,9 +198,8 @@ impl Run<'_> {
     }
 
     /// The tools that its work and its contender need in addition to those for building.
-    fn needs(&self) -> [Option<&'static str>; 2] {
+    fn needs(&self) -> [Option<&'static str>; 3] {
         let of_work = match self.work {
-            _ if self.cluster.is_some() => Some("rabbitmq"),
             work if work.usage.is_some() => Some("chdb"),
             work => work.files.then_some("file-tools"),
         };
@@ -209,7 +208,7 @@ impl Run<'_> {
             "postgres" => Some("postgresql"),
             _ => None,
         };
-        [of_work, of_contender]
+        [self.cluster.map(|_| "rabbitmq"), of_work, of_contender]
     }
 }
 
@@ -387,5 +386,7 @@ mod tests {
         assert_eq!(needs(&[8], Scale::Headline), [true, false, false, true]);
         assert_eq!(needs(&[28], Scale::Headline), [true, false, true, false]);
         assert_eq!(needs(&[29], Scale::Headline), [true, true, false, true]);
+        let script_on_cluster = plan.runs(&[33], Scale::Headline).expect("a row");
+        assert_eq!(needed(&script_on_cluster), ["cc", "rabbitmq", "chdb"]);
     }
 }

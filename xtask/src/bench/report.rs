@@ -61,7 +61,7 @@ fn grouped(value: f64) -> String {
 }
 
 /// Each column's heading and its candidate fields. A cell shows the first field that a result has.
-const COLUMNS: [(&str, &[&str]); 72] = [
+const COLUMNS: [(&str, &[&str]); 83] = [
     ("items/s", &["items_per_s"]),
     ("first tenth", &["part_items_per_s/0"]),
     ("last tenth", &["part_items_per_s/9"]),
@@ -108,6 +108,17 @@ const COLUMNS: [(&str, &[&str]); 72] = [
     ("between odd instants, µs", &["odd_us"]),
     ("first closing, s", &["first_closing_seconds"]),
     ("twelfth closing, s", &["last_closing_seconds"]),
+    ("spends/s, largest tenant", &["largest/spends_per_s"]),
+    ("their p99 µs", &["largest/p99_us"]),
+    ("spends/s, 1,000 tenants", &["tenants/spends_per_s"]),
+    ("their p99 µs", &["tenants/p99_us"]),
+    ("spends/s, 50,000 users", &["users/spends_per_s"]),
+    ("their p99 µs", &["users/p99_us"]),
+    ("spends/s, one connection", &["serial/spends_per_s"]),
+    ("their p99 µs", &["serial/p99_us"]),
+    ("settled spends/s", &["settled/spends_per_s"]),
+    ("their p99 µs", &["settled/p99_us"]),
+    ("their max µs", &["settled/max_us"]),
     ("exported/s", &["exported_per_s"]),
     ("disk B for each reading", &["disk_bytes_per_reading"]),
     ("again, µs", &["again_us"]),
