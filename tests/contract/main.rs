@@ -26,4 +26,5 @@ mod log;
 mod model;
 mod removal;
 mod sealing;
+mod spend_lock;
 mod vanishing;
