@@ -6,6 +6,7 @@ Invariant: a run fails unless every request succeeds, and the stored total grows
 
 import argparse
 import contextlib
+import http.client
 import json
 import random
 import re
@@ -128,8 +129,19 @@ def drive(port: int, workload: Workload, seconds: int) -> list[int]:
 
 
 def stored_tokens(service: Headcount) -> int:
-    page = service.read(f"/meters/input_tokens?from={START}&to={START + MONTH}&limit={TENANTS}&consistency=strong")
-    return sum(int(tenant["total"]) for tenant in page["tenants"])
+    """Retries a 503, because a cluster's counters can still be applying the month of readings."""
+    path = f"/meters/input_tokens?from={START}&to={START + MONTH}&limit={TENANTS}&consistency=strong"
+    deadline = time.monotonic() + ANSWER_TIMEOUT_SECONDS
+    while True:
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", service.port)) as connection:
+            connection.request("GET", path)
+            response = connection.getresponse()
+            page = json.load(response)
+        if page.get("exact"):
+            return sum(int(tenant["total"]) for tenant in page["tenants"])
+        if response.status not in (200, 503) or time.monotonic() > deadline:
+            raise SystemExit(f"no exact total: {response.status} {page.get('detail', '')}")
+        time.sleep(1)
 
 
 def measure_headcount(service: Headcount, workload: Workload, seconds: int) -> Figures:
