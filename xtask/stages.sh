@@ -240,6 +240,7 @@ stage_simulator() {
     profile=dev
     sim --scenarios --seeds 13
     sim --readings --seeds 1000000 --limit-s 10
+    sim --spends --seeds 4
 }
 
 stage_simulator_long() {
@@ -248,6 +249,7 @@ stage_simulator_long() {
     sim --scenarios --deletions --seeds 40
     sim --seeds 1000000 --limit-s 60
     sim --readings --seeds 1000000 --limit-s 60
+    sim --spends --seeds 1000000 --limit-s 60
 }
 
 # Unoptimized nodes on two cores fall behind at the usual rate. The two minutes then pass in waits for them, with few

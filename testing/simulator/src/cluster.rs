@@ -8,14 +8,17 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Shared};
 use lapin::{Node, Nodes};
 use parking_lot::Mutex;
-use tokio::sync::{RwLock, watch};
+use tokio::sync::{Notify, RwLock, watch};
 
 use crate::link::{Network, Remote};
 use crate::machine::{Machine, RunningCounter};
 use crate::moves::{Tenure, follow_settings};
 use crate::plan::Plan;
+use crate::spends::{Forwarder, Quotas, coordinator_url};
 use crate::steps::{Published, Witnessed};
 use crate::world::{Life, World};
 use headcount_auth::ClusterSecret;
@@ -72,6 +75,8 @@ pub(crate) struct RunningCoordinator {
     pub client: String,
     pub supervisor: Supervisor,
     pub node: Arc<CoordinatorNode>,
+    /// When awaited, finishes the waiting spends and releases the spend lock.
+    pub close_spends: Shared<BoxFuture<'static, ()>>,
 }
 
 /// What a coordinator is known by in all of its messages.
@@ -91,6 +96,7 @@ pub(crate) struct SimCluster {
     pub hosts: Vec<String>,
     waiting_posts_max: usize,
     queue_type: QueueType,
+    has_spends: bool,
     pub network: Network,
     pub counters: Mutex<BTreeMap<String, Machine>>,
     coordinators: Mutex<BTreeMap<usize, (u64, Option<RunningCoordinator>)>>,
@@ -115,6 +121,9 @@ pub(crate) struct SimCluster {
     pub calm: RwLock<()>,
     /// The batches of all coordinators.
     pub published: Published,
+    pub quotas: Mutex<Quotas>,
+    /// Notified when a batch with spends leaves for the broker.
+    pub spends_sent: Notify,
     /// The counters that lost something, and whether they have noticed.
     losses: Mutex<BTreeMap<String, bool>>,
     pub this: Weak<Self>,
@@ -154,6 +163,7 @@ impl SimCluster {
             hosts: (1..=plan.broker_nodes).map(broker_host).collect(),
             waiting_posts_max: plan.waiting_posts_max,
             queue_type: plan.queue_type,
+            has_spends: plan.has_spends,
             network: Network::default(),
             counters: Mutex::new(machines.collect()),
             coordinators: Mutex::default(),
@@ -168,6 +178,8 @@ impl SimCluster {
             reloaded: watch::Sender::default(),
             calm: RwLock::default(),
             published: Published::default(),
+            quotas: Mutex::default(),
+            spends_sent: Notify::new(),
             losses: Mutex::default(),
             this: this.clone(),
         });
@@ -326,6 +338,7 @@ impl SimCluster {
                 role: Role::Coordinator,
                 name: identity.name,
                 life: identity.life,
+                url: coordinator_url(face),
                 ..self.announcement()
             },
             counters: parts[0].counters(),
@@ -339,9 +352,10 @@ impl SimCluster {
         let node = Arc::new(node);
         let following = follow_settings(Arc::clone(&node), parts, self.reloaded.subscribe(), amqp);
         supervisor.spawn(Task::Members, following);
-        let app = App::new(node.coordinator.clone(), LIMITS, Box::new(String::new));
+        let app = self.app(&node, face);
         *running = Some(RunningCoordinator {
             coordinator: node.coordinator.clone(),
+            close_spends: app.close_spends().boxed().shared(),
             routes: Routes::in_process(app),
             life,
             number: *number,
@@ -351,6 +365,20 @@ impl SimCluster {
         });
         self.world.ledger.lock().start(face, *number);
         self.world.tell(format_args!("{name} starts"));
+    }
+
+    fn app(&self, node: &CoordinatorNode, from: usize) -> App {
+        let app = App::new(node.coordinator.clone(), LIMITS, Box::new(String::new));
+        // The lock's idle task could change the order of polls in a recorded seed.
+        if !self.has_spends {
+            return app;
+        }
+        let cluster = self.this.clone();
+        app.with_spend_lock(
+            node.spend_lock(),
+            Arc::new(Forwarder { cluster, from }),
+            None,
+        )
     }
 
     /// Ends a coordinator's process, or the power of its machine.

@@ -28,6 +28,7 @@ impl SimCluster {
         let ledger = self.world.ledger.lock();
         let has = lookup(&running.store);
         acknowledged(&ledger).all(|(group, id)| has(&group, &id) == Some(true))
+            && self.quotas.lock().are_stored(&running.store)
     }
 
     /// Whether a store has no fewer keys than another one. A mark lowers their number, so those of

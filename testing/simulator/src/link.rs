@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 
 use crate::cluster::SimCluster;
 use crate::machine::RunningCounter;
+use crate::world::World;
 use headcount_counter::LocalCounter;
 use headcount_counter::snapshot::SnapshotEncoder;
 use headcount_rpc::{
@@ -61,6 +62,14 @@ impl Network {
         }
     }
 
+    /// Waits until a message has arrived, which is never if the link is cut.
+    pub(crate) async fn travel(&self, world: &World, from: &str, to: &str) {
+        world.pause(self.way_ms()).await;
+        if self.is_cut(from, to) {
+            std::future::pending::<()>().await;
+        }
+    }
+
     fn is_cut(&self, from: &str, to: &str) -> bool {
         self.cut.lock().contains(&(from.to_owned(), to.to_owned()))
     }
@@ -99,17 +108,11 @@ impl Remote {
         let answered = async {
             let (cluster, target) = self.target().ok_or_else(unreachable)?;
             let (world, network) = (&cluster.world, &cluster.network);
-            world.pause(network.way_ms()).await;
-            if network.is_cut(&self.from, &self.name) {
-                std::future::pending::<()>().await;
-            }
+            network.travel(world, &self.from, &self.name).await;
             let pause = target.supervisor.pause().clone();
             let answer = pause.hold_up(answer(&target)).await;
             target.life.check().await;
-            world.pause(network.way_ms()).await;
-            if network.is_cut(&self.name, &self.from) {
-                std::future::pending::<()>().await;
-            }
+            network.travel(world, &self.name, &self.from).await;
             answer
         };
         let answered = tokio::time::timeout(limit + ANSWER_GRACE, answered).await;

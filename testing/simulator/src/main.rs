@@ -29,6 +29,7 @@ mod readings;
 mod restores;
 mod run;
 mod scenarios;
+mod spends;
 mod steps;
 mod surroundings;
 mod twins;
@@ -42,11 +43,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::{Parser, ValueEnum};
+use parking_lot::Mutex;
 use tracing::Level;
 
 use hardship::Hardship;
 use plan::Plan;
 use scenarios::Scenario;
+use spends::Tally;
 use world::Outcome;
 
 /// Simulates whole clusters with faults, and checks every answer.
@@ -80,6 +83,9 @@ struct Args {
     /// The same as --deletions, and further clients post, correct and void readings.
     #[arg(long, conflicts_with = "scenarios")]
     readings: bool,
+    /// Let further clients spend against hard limits, and aim further faults at the spend lock.
+    #[arg(long, conflicts_with_all = ["scenarios", "quiet"])]
+    spends: bool,
     /// Let nothing happen to the clusters, to measure how fast they are simulated.
     #[arg(long)]
     quiet: bool,
@@ -119,6 +125,11 @@ impl Args {
             None if self.quiet => Plan::quiet(seed),
             None => Plan::draw(seed),
         };
+        let plan = if self.spends {
+            plan.with_spends()
+        } else {
+            plan
+        };
         Plan {
             has_events: self.events || self.deletions || self.readings,
             has_deletions: self.deletions || self.readings,
@@ -151,7 +162,7 @@ fn main() -> ExitCode {
     println!("seeds {base} to {}", base + args.seeds.saturating_sub(1));
     let begun = Instant::now();
     let (next, done, failed) = (AtomicU64::new(0), AtomicU64::new(0), AtomicBool::new(false));
-    let simulated_ms = AtomicU64::new(0);
+    let (simulated_ms, tally) = (AtomicU64::new(0), Mutex::new(Tally::default()));
     let work = || {
         loop {
             let number = next.fetch_add(1, Ordering::Relaxed);
@@ -166,7 +177,8 @@ fn main() -> ExitCode {
                 continue;
             }
             match simulate(base + number, &args) {
-                Ok(lasted) => {
+                Ok(Outcome { lasted, spends, .. }) => {
+                    *tally.lock() += spends;
                     simulated_ms.fetch_add(lasted.as_millis() as u64, Ordering::Relaxed);
                     let done = done.fetch_add(1, Ordering::Relaxed) + 1;
                     if done.is_multiple_of(PROGRESS) {
@@ -186,17 +198,31 @@ fn main() -> ExitCode {
             scope.spawn(work);
         }
     });
-    let (took, simulated) = (begun.elapsed().as_secs_f64(), simulated_ms.into_inner());
-    let simulated = simulated as f64 / 1_000.0;
+    let done = done.into_inner();
+    report(&args, done, simulated_ms.into_inner(), begun.elapsed());
+    let lacks_spends = args.spends && !report_spends(tally.into_inner(), done);
+    ExitCode::from(u8::from(failed.into_inner() || lacks_spends))
+}
+
+fn report(args: &Args, seeds: u64, simulated_ms: u64, took: Duration) {
+    let (took, simulated) = (took.as_secs_f64(), simulated_ms as f64 / 1_000.0);
     println!(
-        "{} seeds hold; {simulated:.0} s of virtual time in {took:.1} s ({:.0} times as fast)",
-        done.into_inner(),
+        "{seeds} seeds hold; {simulated:.0} s of virtual time in {took:.1} s ({:.0} times as fast)",
         simulated / took
     );
     if args.counts_branches() {
         print!("{}", coverage::report(args.coverage));
     }
-    ExitCode::from(u8::from(failed.into_inner()))
+}
+
+/// Prints what the spends have reached, and returns whether that is enough.
+fn report_spends(tally: Tally, seeds: u64) -> bool {
+    print!("{tally}");
+    let missing = tally.missing(seeds);
+    if let Some(outcome) = missing {
+        println!("no seed has reached any {outcome}, so the rule of spends is not tested");
+    }
+    missing.is_none()
 }
 
 /// Checks what the results depend on.
@@ -218,15 +244,15 @@ fn shorten(mut story: Vec<String>) -> Vec<String> {
     [story, last].concat()
 }
 
-/// Runs one seed. Returns its virtual time, or the story of what went wrong.
-fn simulate(seed: u64, args: &Args) -> Result<Duration, String> {
+/// Runs one seed. Returns its outcome, or the story of what went wrong.
+fn simulate(seed: u64, args: &Args) -> Result<Outcome, String> {
     let plan = args.plan(seed);
     let scenario = plan
         .scenario
         .and_then(|scenario| scenario.to_possible_value());
     let scenario = scenario.map(|scenario| format!(" --scenarios {}", scenario.get_name()));
-    let load = plan.load().map(|load| format!(" --{load}"));
-    let options = scenario.unwrap_or_default() + &load.unwrap_or_default();
+    let loads: String = plan.loads().map(|load| format!(" --{load}")).collect();
+    let options = scenario.unwrap_or_default() + &loads;
     let run = |plan: &Plan| match catch_unwind(AssertUnwindSafe(|| run::run(plan))) {
         Ok(outcome) => outcome.map_err(|error| error.to_string()),
         Err(_) => Ok(Outcome::panicked(plan)),
@@ -261,5 +287,5 @@ fn simulate(seed: u64, args: &Args) -> Result<Duration, String> {
             return Err(format!("seed {seed} does not repeat: {differs:#?}"));
         }
     }
-    Ok(outcome.lasted)
+    Ok(outcome)
 }

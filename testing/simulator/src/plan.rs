@@ -21,6 +21,8 @@ const LONG_RUNS: u64 = 8;
 const OFTEN: usize = 5;
 /// The least virtual time to which a failing run is cut.
 const WORK_MIN: Duration = Duration::from_secs(5);
+/// Further room for spends, which count as waiting posts. Spends that are shed cannot race.
+const WAITING_SPENDS: usize = 4;
 
 /// The size of a run and its hardships.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,6 +53,8 @@ pub(crate) struct Plan {
     pub has_deletions: bool,
     /// Whether further clients post readings. Nor that.
     pub has_readings: bool,
+    /// Whether further clients spend, and further faults aim at the spend lock. No seed draws this.
+    pub has_spends: bool,
     /// What happens instead of hardships.
     pub scenario: Option<Scenario>,
 }
@@ -74,19 +78,20 @@ impl fmt::Display for Plan {
             self.between_ms,
             self.hardships
         )?;
-        self.load()
-            .map_or(Ok(()), |load| write!(f, ", with {load}"))
+        self.loads().try_for_each(|load| write!(f, ", with {load}"))
     }
 }
 
 impl Plan {
-    /// The name of the option that lets its clients do more than post items.
-    pub(crate) fn load(&self) -> Option<&'static str> {
+    /// The names of the options that let clients do more than post items.
+    pub(crate) fn loads(&self) -> impl Iterator<Item = &'static str> {
         let deletions = self.has_deletions.then_some("deletions");
         let readings = self.has_readings.then_some("readings");
         readings
             .or(deletions)
             .or(self.has_events.then_some("events"))
+            .into_iter()
+            .chain(self.has_spends.then_some("spends"))
     }
 
     pub(crate) fn draw(seed: u64) -> Self {
@@ -119,6 +124,7 @@ impl Plan {
             has_events: false,
             has_deletions: false,
             has_readings: false,
+            has_spends: false,
             scenario: None,
         }
     }
@@ -145,6 +151,19 @@ impl Plan {
         }
     }
 
+    /// The same faults, with two or three coordinators that compete for the spend lock. Spends
+    /// replace most other requests.
+    pub(crate) fn with_spends(self) -> Self {
+        Self {
+            has_spends: true,
+            coordinators: self.coordinators + 1,
+            writers: 1,
+            readers: 1,
+            waiting_posts_max: self.waiting_posts_max + WAITING_SPENDS,
+            ..self
+        }
+    }
+
     /// Plans that are smaller by one step.
     fn smaller(&self) -> Vec<Self> {
         let mut plans = Vec::new();
@@ -165,7 +184,7 @@ impl Plan {
         less(&|plan| plan.losses_per_mille = 0);
         less(&|plan| plan.readers = 1);
         less(&|plan| plan.writers = 1);
-        less(&|plan| plan.coordinators = 1);
+        less(&|plan| plan.coordinators = 1 + usize::from(plan.has_spends));
         if !self.scenario.is_some_and(Scenario::needs_nodes) {
             less(&|plan| plan.broker_nodes = 1);
         }

@@ -19,7 +19,7 @@ use crate::plan::Plan;
 use crate::scenarios::Scenario;
 use crate::usage;
 use crate::world::{Outcome, World};
-use crate::{deletions, readings};
+use crate::{deletions, readings, spends};
 use headcount_checker::{Consistency, Flags, Item, Page, Read, Shown, What};
 
 /// The longest that a cluster takes to recover once hardship has ended.
@@ -147,14 +147,15 @@ async fn simulate(plan: Plan) -> Outcome {
         futures_util::future::join_all(readers),
         futures_util::future::join_all(hardships),
         // As a branch of its own, it would change the order of polls in every recorded seed.
-        futures_util::future::join3(
+        futures_util::future::join4(
             cluster.watch_losses(),
             deletions::work(&cluster, &plan),
             readings::work(&cluster, &plan),
+            spends::work(&cluster, &plan),
         ),
     );
     check_end(&cluster, &plan).await;
-    world.outcome()
+    world.outcome(cluster.quotas.lock().tally)
 }
 
 async fn check_end(cluster: &Arc<SimCluster>, plan: &Plan) {
@@ -192,13 +193,16 @@ async fn check_end(cluster: &Arc<SimCluster>, plan: &Plan) {
         .await;
         check(0).await;
     }
+    if plan.has_spends && !world.has_failed() {
+        spends::check_end(cluster, faces).await;
+    }
     if plan.has_readings && !world.has_failed() {
         settle(cluster, async || readings::is_settled(cluster, faces).await).await;
     }
 }
 
 /// Waits until all is well.
-async fn settle(cluster: &SimCluster, is_well: impl AsyncFn() -> Result<(), String>) {
+pub(crate) async fn settle(cluster: &SimCluster, is_well: impl AsyncFn() -> Result<(), String>) {
     let deadline = Instant::now() + HEALING_MAX;
     loop {
         match is_well().await {

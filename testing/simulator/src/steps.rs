@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 
 use crate::cluster::SimCluster;
 use crate::machine::RunningCounter;
+use crate::spends;
 use headcount_log::wire;
 use headcount_model::{
     AcceptanceEffect, Batch, Epoch, GroupName, ItemHash, LossId, Measure, Partition, Requirement,
@@ -184,6 +185,9 @@ impl SimCluster {
                 return Ok(());
             };
             if !batch.is_barrier() {
+                if spends::are_in(&batch) {
+                    self.spends_sent.notify_waiters();
+                }
                 self.published.note(batch);
                 return Ok(());
             }

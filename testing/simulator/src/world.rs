@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::plan::Plan;
+use crate::spends::Tally;
 
 /// Events after which the story of a run forgets the older half of what clients did.
 const STORY_LINES_MAX: usize = 4_000;
@@ -51,7 +52,10 @@ pub(crate) fn now() -> String {
 
 /// Whether a line of a story is a request of a client.
 pub(crate) fn is_of_client(line: &str) -> bool {
-    matches!(line.split_whitespace().nth(1), Some("writer" | "reader"))
+    matches!(
+        line.split_whitespace().nth(1),
+        Some("writer" | "reader" | "spender")
+    )
 }
 
 /// The shared state of one run.
@@ -86,6 +90,7 @@ pub(crate) struct Outcome {
     pub violation: Option<String>,
     /// Virtual time from the beginning to the end.
     pub lasted: Duration,
+    pub spends: Tally,
 }
 
 impl Outcome {
@@ -96,6 +101,7 @@ impl Outcome {
             story: vec![plan.to_string()],
             violation: Some("a panic, which is above".to_owned()),
             lasted: Duration::ZERO,
+            spends: Tally::default(),
         }
     }
 }
@@ -190,13 +196,14 @@ impl World {
         self.history.lock().violation.is_some()
     }
 
-    pub(crate) fn outcome(&self) -> Outcome {
+    pub(crate) fn outcome(&self, spends: Tally) -> Outcome {
         let history = self.history.lock();
         Outcome {
             digest: history.digest.finish(),
             story: [&history.earlier[..], &history.story].concat(),
             violation: history.violation.clone(),
             lasted: self.begun.elapsed(),
+            spends,
         }
     }
 }

@@ -5,6 +5,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc;
@@ -165,6 +166,7 @@ impl Node {
             host: host.to_owned(),
             client: client.to_owned(),
             is_open: true.into(),
+            is_expired: false.into(),
             is_blocked: false.into(),
             publishes: false.into(),
             events,
@@ -200,6 +202,23 @@ impl Node {
             wire.lose();
             state.wires.remove(&wire.id);
             state.broker.close_connection(wire.id);
+        }
+    }
+
+    /// The client whose connection owns an exclusive queue.
+    #[must_use]
+    pub fn owner(&self, queue: &str) -> Option<String> {
+        let state = self.0.lock();
+        Some(state.wires.get(&state.broker.owner(queue)?)?.client.clone())
+    }
+
+    /// Drops the connection that owns an exclusive queue, as after missed heartbeats. Answers on
+    /// their way still arrive. The client notices only when its next frame reaches the node.
+    pub fn expire_owner(&self, queue: &str) {
+        let mut state = self.0.lock();
+        if let Some(id) = state.broker.owner(queue) {
+            state.wires[&id].is_expired.store(true, Ordering::Relaxed);
+            state.broker.close_connection(id);
         }
     }
 
@@ -251,7 +270,7 @@ impl Node {
         state.has_alarm = has_alarm;
         let publishing = state.wires.values();
         publishing
-            .filter(|wire| wire.publishes.load(std::sync::atomic::Ordering::Relaxed))
+            .filter(|wire| wire.publishes.load(Ordering::Relaxed))
             .for_each(|wire| wire.set_blocked(has_alarm));
     }
 

@@ -42,6 +42,8 @@ pub(crate) struct Wire {
     /// The user who connected. Each process is a user of its own.
     pub client: String,
     pub is_open: AtomicBool,
+    /// Whether the broker has dropped the connection without the client's knowledge.
+    pub is_expired: AtomicBool,
     /// Whether the broker has told that it accepts no messages.
     pub is_blocked: AtomicBool,
     /// Whether it has published. An alarm stops only such connections.
@@ -86,6 +88,9 @@ impl Wire {
     /// Lets a frame travel to the broker, which does not read from a publisher during an alarm.
     pub(crate) async fn send(&self) -> Result<()> {
         self.travel(Direction::ToNode).await?;
+        if self.is_expired.load(Ordering::Relaxed) {
+            self.node.disconnect_one(self);
+        }
         while self.is_open() && self.publishes.load(Ordering::Relaxed) && self.node.has_alarm() {
             self.set_blocked(true);
             sleep(RETRY_PAUSE).await;

@@ -197,6 +197,11 @@ impl Broker {
         Ok((queue.ready.len() as u32, queue.consumers.len() as u32))
     }
 
+    /// The connection that owns an exclusive queue.
+    pub(crate) fn owner(&self, name: &str) -> Option<ConnectionId> {
+        self.queues.get(name)?.kind.owner
+    }
+
     /// The queue, if it exists and no other connection owns it.
     fn accessible(&mut self, connection: ConnectionId, name: &str) -> Result<&mut Queue, Refusal> {
         let queue = self.queues.get_mut(name);

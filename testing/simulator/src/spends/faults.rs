@@ -1,0 +1,124 @@
+//! Faults that aim at the holder of the spend lock, beside the faults that a seed draws.
+//!
+//! Invariant: every fault ends, and none loses a message that the broker has confirmed.
+
+use std::time::Duration;
+
+use lapin::Direction;
+use tokio::time::{sleep, timeout};
+
+use super::{JITTER_MS, LOCK_QUEUE, ROUND_MS};
+use crate::cluster::{RunningCoordinator, SimCluster, coordinator_name};
+use crate::hardship::BROKEN_MS;
+use crate::plan::Plan;
+
+/// The most rounds of spends between two faults.
+const ROUNDS_BETWEEN_MAX: u64 = 8;
+/// Long enough for another coordinator to take over, while the old holder's callers still wait.
+const HANG: Duration = Duration::from_secs(8);
+/// The share of faults that wait for an append to be in flight. A random moment rarely hits one.
+const DURING_APPEND_PERCENT: u64 = 70;
+const APPEND_WAIT: Duration = Duration::from_secs(3);
+
+#[derive(Debug, Clone, Copy)]
+enum Fault {
+    IsKilled,
+    /// The holder finishes its turns and releases the lock, as in a rolling restart.
+    ShutsDown,
+    /// The broker drops the lock's connection, and the holder is not told.
+    LosesLock,
+    /// The same, while nothing from the holder reaches the broker. Appends arrive afterwards.
+    IsCutOff,
+    /// The same, while the holder's process is paused.
+    IsPaused,
+    /// An operator deletes the lock's queue, and the connection stays open.
+    LosesQueue,
+    /// The holder's answers to another coordinator are lost.
+    IsNotHeard,
+}
+
+/// A late append is the most dangerous case, so it is drawn most often.
+const FAULTS: [Fault; 9] = [
+    Fault::IsKilled,
+    Fault::ShutsDown,
+    Fault::LosesLock,
+    Fault::IsCutOff,
+    Fault::IsCutOff,
+    Fault::IsCutOff,
+    Fault::IsPaused,
+    Fault::LosesQueue,
+    Fault::IsNotHeard,
+];
+
+/// The running coordinator to which the broker has granted the lock.
+pub(super) fn holder(
+    cluster: &SimCluster,
+    coordinators: usize,
+) -> Option<(usize, RunningCoordinator)> {
+    let owner = cluster.broker.owner(LOCK_QUEUE)?;
+    (0..coordinators)
+        .filter_map(|number| Some((number, cluster.coordinator(number)?)))
+        .find(|(_, node)| node.client == owner)
+}
+
+/// Injects faults until the run is over, each at a moment when turns are under way.
+pub(super) async fn inject(cluster: &SimCluster, plan: &Plan) {
+    let world = &cluster.world;
+    let mut dice = world.dice();
+    while !world.is_over() {
+        let rounds_ms = (1 + dice.below(ROUNDS_BETWEEN_MAX)) * ROUND_MS;
+        let rest_ms = rounds_ms - world.elapsed().as_millis() as u64 % ROUND_MS;
+        sleep(Duration::from_millis(rest_ms + dice.below(2 * JITTER_MS))).await;
+        if dice.below(100) < DURING_APPEND_PERCENT {
+            let _ = timeout(APPEND_WAIT, cluster.spends_sent.notified()).await;
+        }
+        let calm = cluster.calm.try_read();
+        // An operator's procedure may last for most of a run. This fault disturbs only spends.
+        let fault = calm.as_ref().map_or(Fault::LosesLock, |_| dice.of(&FAULTS));
+        if !world.is_over() {
+            strike(cluster, fault, plan.coordinators).await;
+        }
+    }
+}
+
+async fn strike(cluster: &SimCluster, fault: Fault, coordinators: usize) {
+    let (world, broker) = (&cluster.world, &cluster.broker);
+    let Some((number, node)) = holder(cluster, coordinators) else {
+        return;
+    };
+    world.tell(format_args!("the holder {}: {fault:?}", node.client));
+    match fault {
+        Fault::IsKilled => restart(cluster, number).await,
+        Fault::ShutsDown => {
+            node.run(node.close_spends.clone()).await;
+            restart(cluster, number).await;
+        }
+        Fault::LosesLock => broker.expire_owner(LOCK_QUEUE),
+        Fault::IsCutOff => {
+            broker.cut(&node.client, &[Direction::ToNode]);
+            broker.expire_owner(LOCK_QUEUE);
+            sleep(HANG).await;
+            broker.cut(&node.client, &[]);
+        }
+        Fault::IsPaused => {
+            node.supervisor.pause().begin();
+            broker.expire_owner(LOCK_QUEUE);
+            sleep(HANG).await;
+            node.supervisor.pause().end();
+        }
+        Fault::LosesQueue => broker.delete_queue(LOCK_QUEUE),
+        Fault::IsNotHeard => {
+            let other = coordinator_name((number + 1) % coordinators);
+            cluster.network.cut(&coordinator_name(number), &other);
+            world.pause(BROKEN_MS).await;
+            cluster.network.heal();
+        }
+    }
+    world.tell(format_args!("the fault of {} ends", node.client));
+}
+
+async fn restart(cluster: &SimCluster, coordinator: usize) {
+    cluster.kill_coordinator(coordinator, false);
+    cluster.world.pause(BROKEN_MS).await;
+    cluster.start_coordinator(coordinator);
+}
