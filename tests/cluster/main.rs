@@ -32,6 +32,7 @@ mod rabbitmq;
 mod recovery;
 mod risks;
 mod security;
+mod spends;
 mod taking_back;
 mod testkit;
 #[path = "../common/texts.rs"]

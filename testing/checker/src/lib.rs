@@ -7,7 +7,8 @@
 //! counts more than was attempted. An exact answer includes everything that was acknowledged before
 //! the read began, and everything that earlier exact answers of the same coordinator showed, as a
 //! count, as an item or on a page. The same holds for the usage of a period.
-//! Tenants whose items are taken back have [bounds of their own](Deletions).
+//! Tenants whose items are taken back have [bounds of their own](Deletions), and hard limits
+//! have [their own rule](spends).
 
 #![allow(
     missing_docs,
@@ -54,6 +55,11 @@ use history::{Event, Listener};
 
 /// Number of tokens that are kept for later reads.
 const TOKENS_MAX: usize = 64;
+
+/// Whether a load gives this tenant only readings, so that pages list the tenant with 0 items.
+pub fn has_only_readings(tenant: &str) -> bool {
+    tenant == METERED || spends::SPENDING.contains(&tenant)
+}
 
 /// An item.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Begun, Ledger, METERED, Page, Read, Violation, counts};
+use super::{Begun, Ledger, Page, Read, Violation, counts, has_only_readings};
 
 /// The content of a page.
 pub(super) struct Listed<'a> {
@@ -43,7 +43,7 @@ pub(super) fn judge(
             ledger.deletions.judge_count(begun, exact, tenant, 0)?;
         }
     }
-    let has_items = |(name, count): &&(String, u64)| *count > 0 || name != METERED;
+    let has_items = |(name, count): &&(String, u64)| *count > 0 || !has_only_readings(name);
     for (tenant, count) in listed.tenants.iter().filter(has_items) {
         counts::judge(ledger, begun, exact, tenant, *count)?;
     }
@@ -72,7 +72,7 @@ fn has_form(page: &Page, listed: &Listed<'_>) -> Result<(), Violation> {
     if let Some((tenant, _)) = listed
         .tenants
         .iter()
-        .find(|(name, count)| *count == 0 && name != METERED)
+        .find(|(name, count)| *count == 0 && !has_only_readings(name))
     {
         return Err(Violation::ListedEmpty {
             tenant: tenant.clone(),

@@ -24,7 +24,7 @@ const COUNTERS: [&str; 4] = ["c1", "c2", "c3", "c4"];
 
 /// Held by tests that keep a cluster busy for minutes. Side by side on two cores, their nodes
 /// leave the shared broker so little CPU that its operations time out, for other tests too.
-static BUSY: Mutex<()> = Mutex::const_new(());
+pub(crate) static BUSY: Mutex<()> = Mutex::const_new(());
 
 /// Four counters with four partitions, each of them on two counters.
 pub(crate) fn setup() -> Setup {

@@ -4,6 +4,7 @@
 //! unknown outcome take the stored total above the limit. An [`Exception`] suspends only the rules
 //! that its cause can break.
 
+mod ledger;
 #[cfg(test)]
 mod tests;
 
@@ -13,6 +14,8 @@ use std::ops::RangeInclusive;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use thiserror::Error;
+
+pub use ledger::{QUOTA_MAX, SPENDING, SpendEvent, SpendFigures, SpendLedger};
 
 /// The answer to one attempt of a spend, with the limit's total just after the decision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use crate::checker::{Ledger, METERED, Shown, Usage, What, api};
+use crate::checker::{Ledger, Shown, Usage, What, api, has_only_readings};
 use crate::cluster::Cluster;
 use crate::node::run;
 use crate::wait;
@@ -197,7 +197,7 @@ async fn difference(
         };
         cursor = format!("&cursor={next}");
     }
-    listed.retain(|(name, count)| (name.as_str(), *count) != (METERED, 0));
+    listed.retain(|(name, count)| *count > 0 || !has_only_readings(name));
     assert_eq!(listed, tenants, "{who}");
     check_usage(cluster, coordinator, &options, ledger, who).await;
     None
@@ -318,7 +318,7 @@ impl Cluster {
 }
 
 /// The first exact answer to a request.
-async fn exact(cluster: &mut Cluster, coordinator: usize, path: &str) -> Value {
+pub(super) async fn exact(cluster: &mut Cluster, coordinator: usize, path: &str) -> Value {
     wait::until(&format!("an exact answer to {path}"), async || {
         let answer = cluster.try_get(coordinator, path).await;
         let answer = answer.map_err(|why| why.to_string())?;

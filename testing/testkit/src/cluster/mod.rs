@@ -9,6 +9,7 @@ pub mod invariant_checker;
 mod member;
 mod readings;
 mod setup;
+pub mod spenders;
 pub mod traffic;
 
 use std::collections::BTreeMap;
