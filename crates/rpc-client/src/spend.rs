@@ -13,16 +13,11 @@ use crate::address::Address;
 use crate::pool::ConnectionPool;
 use headcount_auth::ClusterSecret;
 use headcount_client::ClientError;
-use headcount_model::ItemHash;
 use headcount_rpc::messages::{ForwardedSpend, Message, SPEND_PATH, SpendAnswer};
 use headcount_rpc::{ForwardError, SpendForwarder};
 
 /// The most spends in flight to one holder, each on a connection. Further spends wait.
 const IN_FLIGHT_MAX: usize = 512;
-/// The most spends in flight of the tenants in one lane, so that a slow tenant leaves connections
-/// to the other lanes.
-const LANE_IN_FLIGHT_MAX: usize = 128;
-const LANES: usize = 64;
 
 /// Forwards spends over pooled HTTP connections.
 pub struct SpendClient {
@@ -36,7 +31,6 @@ struct Holder {
     url: String,
     address: Address,
     permits: Semaphore,
-    lanes: [Semaphore; LANES],
 }
 
 impl SpendClient {
@@ -66,7 +60,6 @@ impl SpendClient {
             url: url.to_owned(),
             address: Address::of(None, url, self.secret.clone().into(), &self.pool)?,
             permits: Semaphore::new(IN_FLIGHT_MAX),
-            lanes: std::array::from_fn(|_| Semaphore::new(LANE_IN_FLIGHT_MAX)),
         }))))
     }
 }
@@ -80,9 +73,7 @@ impl SpendForwarder for SpendClient {
         async move {
             let holder = self.holder_at(url);
             let holder = holder.map_err(|error| ForwardError::NotTaken(error.to_string()))?;
-            let lane = usize::from(ItemHash::of_id(spend.tenant.as_str()).0[0]) % LANES;
-            // The semaphores are never closed.
-            let _in_lane = holder.lanes[lane].acquire().await;
+            // The semaphore is never closed.
             let _in_flight = holder.permits.acquire().await;
             holder
                 .address

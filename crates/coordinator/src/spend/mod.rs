@@ -12,6 +12,7 @@ mod decide;
 mod limit;
 mod lock;
 mod messages;
+mod outbound;
 mod queues;
 mod reads;
 mod rounds;

@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::decide::Decision;
 use super::limit::Spend;
 use super::lock::{Cluster, Holder, Lock};
+use super::outbound::Outbound;
 use super::reads::TotalsRead;
 use super::turn::{self, Backend, Decided, SpendError};
 use crate::write::admission::Ticket;
@@ -28,9 +29,9 @@ use headcount_model::{TenantName, Token};
 /// The most spends of one tenant that wait for a turn.
 pub(super) const WAITING_MAX: usize = 1_024;
 /// The most memory of these spends, so that one tenant cannot use up the budget of all posts.
-const WAITING_BYTES_MAX: usize = 8 << 20;
+pub(super) const WAITING_BYTES_MAX: usize = 8 << 20;
 /// The most spends of a turn. Each admitted reading is compared with each total of the turn.
-const TURN_SPENDS_MAX: usize = 128;
+pub(super) const TURN_SPENDS_MAX: usize = 128;
 /// How long a shutdown waits for the last turns, and how often it looks.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 const CLOSE_INTERVAL: Duration = Duration::from_millis(10);
@@ -54,6 +55,7 @@ pub struct Spends<B: Backend> {
     has_log_ended: AtomicBool,
     is_closed: AtomicBool,
     cluster: Option<Cluster>,
+    pub(super) outbound: Outbound,
 }
 
 impl<B: Backend> Default for Spends<B> {
@@ -63,6 +65,7 @@ impl<B: Backend> Default for Spends<B> {
             has_log_ended: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
             cluster: None,
+            outbound: Outbound::default(),
         }
     }
 }

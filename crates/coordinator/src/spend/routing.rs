@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::limit::Spend;
 use super::lock::{Holder, Lock};
@@ -47,8 +47,15 @@ impl<B: Backend> Spends<B> {
     ) -> Outcome<B> {
         let began = Instant::now();
         if let Some(lock) = self.lock().filter(|lock| lock.tenure().is_none()) {
+            let bytes = spend.bytes();
+            let place = self.outbound.enter(spend.tenant(), bytes);
+            let place = place.map_err(SpendError::Write)?;
             let (_ticket, timeout) =
-                admit(coordinator, &spend, spend.bytes()).map_err(SpendError::Write)?;
+                admit(coordinator, &spend, bytes).map_err(SpendError::Write)?;
+            let Ok(_in_flight) = timeout_at(began + timeout, place.in_flight.acquire()).await
+            else {
+                return Err(SpendError::Write(WriteError::Overloaded));
+            };
             // Boxed, because it would enlarge the future of a spend that is decided here.
             let search = Box::pin(self.search(lock, began + timeout, |to| forward(to, &spend)));
             if let Some(decided) = search.await? {
