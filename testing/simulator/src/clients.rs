@@ -15,7 +15,6 @@ use tokio::time::{sleep, timeout};
 
 use crate::cluster::{RunningCoordinator, SimCluster};
 use crate::plan::Plan;
-use crate::spends;
 use crate::world::World;
 use headcount_checker::{
     self as checker, Answer, Begun, Dated, Dice, Flags, Habits, Item, Ledger, Post, Read,
@@ -320,7 +319,6 @@ pub(crate) async fn answer(
     if answer.is_none() && status != 503 {
         world.violated(format_args!("{path} is answered with {status} {json}"));
     }
-    let mut answer = answer.ok_or_else(|| json["detail"].to_string())?;
-    spends::hide_tenants(&mut answer.shown);
+    let answer = answer.ok_or_else(|| json["detail"].to_string())?;
     Ok((answer, api::flags(&json)))
 }

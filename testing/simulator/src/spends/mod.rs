@@ -21,11 +21,11 @@ use crate::cluster::SimCluster;
 use crate::plan::Plan;
 use crate::run::settle;
 pub(crate) use forwarding::{Forwarder, coordinator_url};
-use headcount_checker::spends::{Exception, Outcome};
-use headcount_checker::{ORIGIN_S, QUARTER_S, Shown};
+use headcount_checker::spends::{Exception, Outcome, SPENDING};
+use headcount_checker::{ORIGIN_S, QUARTER_S};
 use headcount_model::Batch;
 pub(crate) use quotas::Quotas;
-use quotas::{LIMIT, METER, Spend, TENANTS};
+use quotas::{LIMIT, METER, Spend};
 pub(crate) use tally::Tally;
 
 /// The exclusive queue whose owner decides spends.
@@ -126,7 +126,7 @@ async fn is_settled(cluster: &SimCluster, coordinators: usize) -> Result<(), Str
 
 /// Uses up a new quota of each tenant, repeats that spend, and asks for more.
 async fn decides(cluster: &SimCluster, coordinator: usize) -> Result<(), String> {
-    for tenant in 0..TENANTS.len() {
+    for tenant in 0..SPENDING.len() {
         let [whole, excess] = cluster.quotas.lock().of_new_quota(tenant, [LIMIT, 1]);
         for (spend, expected) in [
             (whole, Outcome::New(LIMIT)),
@@ -146,7 +146,7 @@ async fn decides(cluster: &SimCluster, coordinator: usize) -> Result<(), String>
 async fn verify_stored(cluster: &SimCluster) -> Result<(), String> {
     let node = cluster.coordinator(0).ok_or("no coordinator")?;
     let (mut readings, to) = (Vec::new(), ORIGIN_S + QUARTER_S);
-    for tenant in TENANTS {
+    for tenant in SPENDING {
         let query = format!("meter={METER}&from={ORIGIN_S}&to={to}&consistency=strong&limit=10000");
         let path = format!("/items/{tenant}/readings?{query}");
         let (status, body) = node.run(node.routes.get(&path)).await;
@@ -165,18 +165,5 @@ async fn verify_stored(cluster: &SimCluster) -> Result<(), String> {
 /// Whether a batch has the reading of a spend.
 pub(crate) fn are_in(batch: &Batch) -> bool {
     let mut groups = batch.tenants().iter();
-    groups.any(|group| TENANTS.contains(&group.tenant.tenant().as_str()))
-}
-
-/// Removes the spending tenants from a page, because the ledger of items does not know them. They
-/// have no items, and sort after all other tenants.
-pub(crate) fn hide_tenants(shown: &mut Shown) {
-    if let Shown::Page {
-        tenants,
-        next_cursor,
-    } = shown
-    {
-        tenants.retain(|(name, count)| *count > 0 || !TENANTS.contains(&name.as_str()));
-        next_cursor.take_if(|name| TENANTS.contains(&name.as_str()));
-    }
+    groups.any(|group| SPENDING.contains(&group.tenant.tenant().as_str()))
 }

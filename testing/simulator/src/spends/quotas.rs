@@ -9,14 +9,12 @@ use std::fmt;
 use serde_json::{Value, json};
 
 use super::Tally;
-use headcount_checker::spends::{Attempt, Exception, Outcome, Quota, SpendViolation};
+use headcount_checker::spends::{Attempt, Exception, Outcome, Quota, SPENDING, SpendViolation};
 use headcount_checker::{Dice, ORIGIN_S};
 use headcount_model::ItemHash;
 use headcount_store::StoreReader;
 use headcount_store::disk::DiskReader;
 
-/// Several, so that turns share barriers and confirmations of the lock.
-pub(super) const TENANTS: [&str; 2] = ["with-spends-a", "with-spends-b"];
 pub(super) const METER: &str = "tokens";
 /// The limit of every quota.
 pub(super) const LIMIT: u64 = 20;
@@ -42,7 +40,7 @@ impl Spend {
 
     pub(super) fn body(self) -> Value {
         json!({
-            "tenant": TENANTS[self.tenant],
+            "tenant": SPENDING[self.tenant],
             "id": self.id(),
             "time": ORIGIN_S,
             "values": {METER: self.amount},
@@ -70,7 +68,7 @@ struct Current {
 #[derive(Default)]
 pub(crate) struct Quotas {
     quotas: Vec<Quota>,
-    current: [Option<Current>; TENANTS.len()],
+    current: [Option<Current>; SPENDING.len()],
     spends: Vec<Spend>,
     acknowledged: HashSet<ItemHash>,
     /// The process that held the lock at the last decision.
@@ -101,7 +99,7 @@ impl Quotas {
         if !recent.is_empty() && dice.below(RETRIES) == 0 {
             return dice.of(recent);
         }
-        let tenant = dice.below(TENANTS.len() as u64) as usize;
+        let tenant = dice.below(SPENDING.len() as u64) as usize;
         let current = self.current[tenant].filter(|current| current.refusals < REFUSALS_PER_QUOTA);
         let current = current.unwrap_or_else(|| Current {
             quota: self.add_quota(),
