@@ -19,7 +19,7 @@ use crate::config::MEMORY_BYTES_MAX;
 use crate::node::{Expiry, date};
 use headcount_client::{
     ClientError, CounterFigures, CounterStatus, FlaggedItems, Growth, HealthCheck, Nodes,
-    PublicClient,
+    PublicClient, SpendLockHolder,
 };
 
 /// Interval between two screens.
@@ -57,6 +57,9 @@ struct ClusterStatus {
     reads: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     why_not_reads: Option<String>,
+    /// The coordinator that decides spends, while one holds the lock.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    spend_lock: Option<SpendLockHolder>,
     /// Why no replica answers exactly, by partition.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     partitions_down: BTreeMap<u16, String>,
@@ -118,6 +121,7 @@ impl ClusterStatus {
             certificates,
             wrong_clock: nodes.wrong_clock,
             older_format: nodes.older_format,
+            spend_lock: nodes.spend_lock,
             last_backup_ms: nodes.last_backup_ms,
             last_backup_ms_ago: nodes.last_backup_ms.map(|at| now_ms.saturating_sub(at)),
             notes: counters
@@ -176,6 +180,9 @@ impl ClusterStatus {
         }
         if let Some(why) = &self.older_format {
             let _ = writeln!(text, "keeps and lists the ids of readings: not yet. {why}");
+        }
+        if let Some(SpendLockHolder { name, url, .. }) = &self.spend_lock {
+            let _ = writeln!(text, "decides spends: {name} at {url}");
         }
         if let Some((at_ms, ago_ms)) = self.last_backup_ms.zip(self.last_backup_ms_ago) {
             let age = HumanDuration(Duration::from_millis(ago_ms));
@@ -507,6 +514,7 @@ mod tests {
             why_not_writes: None,
             wrong_clock: None,
             older_format: None,
+            spend_lock: None,
             last_backup_ms: None,
             last_backup_ms_ago: None,
             reads: true,

@@ -37,7 +37,7 @@ pub use node_url::{NodeUrl, build_client};
 pub use post::{FailedPost, Misses, PostOutcome};
 pub use public::{
     CounterFigures, CounterStatus, CountsRequest, Growth, HealthCheck, Nodes, PublicClient,
-    TenantCount, TenantGrowth,
+    SpendLockHolder, TenantCount, TenantGrowth,
 };
 pub use rankings::{MeterTotal, Ranking};
 pub use reading::Reading;

@@ -189,9 +189,22 @@ pub struct Nodes {
     /// What is not possible until all nodes have agreed on the newest format; absent after that.
     #[serde(default)]
     pub older_format: Option<String>,
+    /// The coordinator that decides a cluster's spends, while one holds the lock.
+    #[serde(default)]
+    pub spend_lock: Option<SpendLockHolder>,
     /// Further figures for each of `counters`, in the same order.
     #[serde(skip)]
     pub figures: Vec<CounterFigures>,
+}
+
+/// The coordinator that decides a cluster's spends.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SpendLockHolder {
+    /// The name of the coordinator, which changes at every start.
+    pub name: String,
+    /// The URL to which the other coordinators forward spends.
+    pub url: String,
 }
 
 /// Figures beyond [`CounterStatus`]. Unreachable counters, and releases up to 0.5, report none.
