@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use headcount_checker::history::{Event, Replay};
+use headcount_checker::spends::{Outcome, SpendEvent, SpendLedger};
 use headcount_checker::{Consistency, Shown};
 
 use crate::faults::Kind;
@@ -28,13 +29,15 @@ pub(crate) struct Fault {
     pub unavailable: u64,
 }
 
-/// A time in milliseconds for each kind of success: an acknowledged post, an exact read, and an
-/// exact strong read.
+/// A time in milliseconds for each kind of success: an acknowledged post, an exact read, an exact
+/// strong read, and a decided spend.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Times {
     pub write_ms: u64,
     pub read_ms: u64,
     pub strong_read_ms: u64,
+    /// `None` before the first decision.
+    pub spend_ms: Option<u64>,
 }
 
 impl Times {
@@ -43,6 +46,9 @@ impl Times {
             write_ms: combine(self.write_ms, other.write_ms),
             read_ms: combine(self.read_ms, other.read_ms),
             strong_read_ms: combine(self.strong_read_ms, other.strong_read_ms),
+            spend_ms: other
+                .spend_ms
+                .map(|ms| combine(self.spend_ms.unwrap_or(0), ms)),
         }
     }
 }
@@ -75,6 +81,9 @@ pub(crate) struct Analysis {
     pub lost: u64,
     pub doubled: u64,
     pub wrong_exact_answers: u64,
+    pub spends: SpendLedger,
+    /// Wrong decisions, and quotas with wrong readings at the end.
+    pub wrong_spends: u64,
     /// Descriptions of everything that was wrong.
     pub findings: Vec<String>,
     /// Processes that ended by themselves, with their status.
@@ -148,6 +157,7 @@ impl Analysis {
                     self.findings.push(violation.to_string());
                 }
             }
+            Entry::Spend(event) => self.see_spend(ms, &event),
             Entry::FaultBegins { kind, .. } => {
                 self.note_pause(ms);
                 (self.strong_reads_after_fault, self.recovery_ms) = (None, None);
@@ -221,6 +231,17 @@ impl Analysis {
                 }
             }
             _ => {}
+        }
+    }
+
+    fn see_spend(&mut self, ms: u64, event: &SpendEvent) {
+        if matches!(event, SpendEvent::Answered { outcome, .. } if *outcome != Outcome::Unknown) {
+            self.note_pause(ms);
+            self.last.spend_ms = Some(ms);
+        }
+        if let Err(violation) = self.spends.tell(event) {
+            self.wrong_spends += 1;
+            self.findings.push(violation);
         }
     }
 
@@ -323,6 +344,7 @@ mod tests {
             write_ms,
             read_ms,
             strong_read_ms,
+            spend_ms: None,
         };
         let killed = (2, times(4_000, 4_500, 5_000));
         assert_eq!(kinds[&Kind::CounterKilled], killed);
@@ -360,6 +382,35 @@ mod tests {
             assert_eq!(script.analysis.recovery_ms, Some(after_ms));
             assert_eq!(script.analysis.holds(), holds);
         }
+    }
+
+    #[test]
+    fn spends_are_timed_and_checked_again() {
+        let spend = |script: &mut Script, ms, outcome| {
+            let (number, quota, id, amount) = (ms, 0, format!("s{ms}"), 1);
+            script.note(
+                ms,
+                Entry::Spend(SpendEvent::Attempted {
+                    number,
+                    quota,
+                    id,
+                    amount,
+                }),
+            );
+            script.note(ms, Entry::Spend(SpendEvent::Answered { number, outcome }));
+        };
+        let mut script = Script::new();
+        spend(&mut script, 500, Outcome::New(1));
+        script.fault(1_000, Kind::CoordinatorKilled);
+        spend(&mut script, 2_000, Outcome::Unknown);
+        spend(&mut script, 4_000, Outcome::New(2));
+        assert_eq!(script.analysis.faults[0].without.spend_ms, Some(3_000));
+        assert_eq!(script.analysis.wrong_spends, 0);
+        spend(&mut script, 5_000, Outcome::New(2));
+        assert_eq!(
+            script.analysis.findings,
+            ["quota 0: the total is 2, not 3..=4"]
+        );
     }
 
     #[test]

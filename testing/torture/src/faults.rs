@@ -131,6 +131,11 @@ impl Kind {
         )
     }
 
+    /// Whether the broker's nodes can lose each other while they keep their clients' connections.
+    pub(crate) fn can_partition_the_broker(self) -> bool {
+        matches!(self, Self::BrokerPaused | Self::BrokerIsolated)
+    }
+
     /// Whether one copy of the items is lost.
     fn loses_a_copy(self) -> bool {
         matches!(

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use headcount_checker::history::Event;
+use headcount_checker::spends::SpendEvent;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -37,6 +38,8 @@ pub(crate) enum Entry<'a> {
     Start(Start),
     /// What the clients did and saw.
     Client(Event<'a>),
+    /// The same for the clients that spend.
+    Spend(SpendEvent),
     FaultBegins {
         kind: Kind,
         /// The part of the cluster that it befalls.

@@ -1,7 +1,8 @@
 //! Breaks every part of a running cluster while clients post and read, and checks what they see.
 //!
-//! Invariant: the exit status is 0 only if nothing was lost or doubled, every exact answer was
-//! right, strong reads came back in time after the last fault, and the run reached its end.
+//! Invariant: the exit status is 0 only if nothing was lost or doubled, every exact answer and
+//! every spend's decision was right, strong reads came back in time after the last fault, and the
+//! run reached its end.
 
 #![allow(
     clippy::disallowed_methods,
@@ -41,7 +42,7 @@ struct Args {
     /// How long each fault lasts; by default a random time of up to 12 seconds
     #[arg(long, value_name = "SECONDS")]
     fault_s: Option<u64>,
-    /// Posts a second, and as many reads
+    /// Posts a second, as many reads, and at most as many spends
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     rate: u32,
     /// Number of counters

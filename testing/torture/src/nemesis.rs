@@ -1,15 +1,20 @@
 //! Draws one fault after the other, and waits for the recovery after each.
 //!
 //! Invariant: the next fault begins only after new posts were acknowledged and new reads of every
-//! kind were exact.
+//! kind were exact. Once clients spend, every coordinator must also return decisions again.
 
 use std::time::{Duration, Instant};
+
+use headcount_testkit::cluster::spenders::Spenders;
 
 use crate::faults::{Kind, Scene};
 use crate::history::{Entry, History};
 
 /// The longest time from the end of a fault until the load flows again.
 const RECOVERY_LIMIT: Duration = Duration::from_secs(180);
+
+/// How long two coordinators may still hold the spend lock once a reunited broker serves both.
+const TWO_HOLDERS_LIMIT: Duration = Duration::from_secs(5);
 
 /// The longest pause between two faults.
 const PAUSE_MAX_MS: u64 = 4_000;
@@ -18,6 +23,7 @@ const PAUSE_MAX_MS: u64 = 4_000;
 /// happens again.
 pub(crate) async fn torment(
     scene: &mut Scene<'_>,
+    spenders: &Spenders,
     possible: &[Kind],
     deadline: Instant,
     history: &History,
@@ -35,7 +41,15 @@ pub(crate) async fn torment(
         };
         let time = deadline.saturating_duration_since(Instant::now());
         println!("{:>5} s left: {}, {whom}", time.as_secs(), kind.name());
+        let partitions = kind.can_partition_the_broker() && scene.cluster.broker.nodes().len() > 1;
+        spenders.set_partitioned(partitions);
         inflict(scene, kind, &whom, history).await;
+        restart_ended(scene, history);
+        spenders.get_decisions().await;
+        if partitions {
+            scene.load.runs_for(TWO_HOLDERS_LIMIT).await;
+            spenders.set_partitioned(false);
+        }
     }
     restart_ended(scene, history);
 }

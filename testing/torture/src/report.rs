@@ -92,14 +92,32 @@ fn text(analysis: &Analysis, plot: &str) -> String {
         // Writing to a `String` can't fail.
         let _ = writeln!(text, "| {name} | {value} |");
     }
+    text += &spends(analysis);
     text += &recovery(analysis);
     text += &end(analysis);
     text += &faults(analysis);
-    let _ = write!(
-        text,
-        "\n![Posts and exact reads a second, and the faults]({plot})\n"
-    );
-    text
+    format!("{text}\n![Posts and exact reads a second, and the faults]({plot})\n")
+}
+
+/// The table's rows about hard limits.
+fn spends(analysis: &Analysis) -> String {
+    let figures = analysis.spends.figures;
+    format!(
+        "| spends | {} new, {} repeats, {} refused, {} with an unknown outcome |\n\
+         | limits compared with the stored readings | {} |\n\
+         | limits exceeded by unknown outcomes | {} |\n\
+         | limits exceeded around a partition of the broker | {} of {} |\n\
+         | **wrong spends** | {} |\n",
+        figures.new,
+        figures.repeats,
+        figures.refused,
+        figures.unknown,
+        figures.verified,
+        figures.exceeded_by_unknown,
+        figures.exceeded_while_partitioned,
+        figures.exempt,
+        analysis.wrong_spends,
+    )
 }
 
 /// The last row of the table.
@@ -157,25 +175,27 @@ fn end(analysis: &Analysis) -> String {
 }
 
 fn faults(analysis: &Analysis) -> String {
-    let mut text =
-        "\n## Faults\n\nThe longest times without an acknowledged post, without an exact \
-                    read, and without an exact strong read\nby any client, from the start of a \
-                    fault to the start of the next. They include the fault itself.\nAnswers with \
-                    503 are those to posts, and to reads with a timeout of two seconds.\n\n\
+    let mut text = "\n## Faults\n\nThe longest times without an acknowledged post, an exact \
+                    read, an exact strong read, and a decided spend\nfor any client, from the \
+                    start of a fault to the start of the next. They include the fault itself.\n\
+                    Answers with 503 are those to posts, and to reads with a timeout of two \
+                    seconds.\n\n\
                     | fault | \
                     what is done | count | no write | no exact read | no strong read \
-                    | answers with 503 |\n|---|---|---|---|---|---|---|\n"
-            .to_owned();
+                    | no spend | answers with 503 |\n|---|---|---|---|---|---|---|---|\n"
+        .to_owned();
     let kinds = analysis.kinds();
     for (kind, (count, without)) in &kinds {
         let (name, description) = (kind.name(), kind.description());
         let (write, read) = (seconds(without.write_ms), seconds(without.read_ms));
         let strong = seconds(without.strong_read_ms);
+        let spend = without.spend_ms.map_or("none sent".to_owned(), seconds);
         let of_kind = analysis.faults.iter().filter(|fault| fault.kind == *kind);
         let unavailable: u64 = of_kind.map(|fault| fault.unavailable).sum();
         let _ = writeln!(
             text,
-            "| {name} | {description} | {count} | {write} | {read} | {strong} | {unavailable} |"
+            "| {name} | {description} | {count} | {write} | {read} | {strong} | {spend} \
+             | {unavailable} |"
         );
     }
     let is_left_out = |kind: &Kind| analysis.start.left_out.iter().any(|(left, _)| left == kind);
@@ -211,6 +231,7 @@ mod tests {
                 write_ms: 1_250,
                 read_ms: 40,
                 strong_read_ms: 2_000,
+                spend_ms: Some(3_000),
             },
         };
         let mut analysis = Analysis {
@@ -224,6 +245,7 @@ mod tests {
             items: 7,
             ..Analysis::default()
         };
+        analysis.spends.figures.refused = 9;
         analysis.start.rabbitmq = "3.10.8".to_owned();
         analysis.start.left_out = vec![(Kind::ClockWrong, "it is not installed".to_owned())];
         analysis
@@ -236,7 +258,8 @@ mod tests {
         for part in [
             "Nothing was lost or doubled",
             "| queue purged | with what it holds for a counter that is down | 1 | 1.2 s | 0.0 s |",
-            "| 2.0 s | 7 |",
+            "| 2.0 s | 3.0 s | 7 |",
+            "| spends | 0 new, 0 repeats, 9 refused, 0 with an unknown outcome |",
             "| exact strong read after the last fault | 0.3 s (limit: 30.0 s) |",
             "Left out: clock wrong, because it is not installed.",
             "(torture-3.10.8.svg)",

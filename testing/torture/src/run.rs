@@ -10,9 +10,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use headcount_checker::spends::{SPENDING, SpendEvent};
 use headcount_checker::{Dice, LIST_TURNS, Ledger, SUM_TURNS};
 use headcount_testkit::broker::Broker;
 use headcount_testkit::cluster::invariant_checker::Load;
+use headcount_testkit::cluster::spenders::Spenders;
 use headcount_testkit::cluster::traffic::World;
 use headcount_testkit::cluster::{Cluster, Setup, ending};
 use headcount_testkit::node::{headcount, run as run_headcount};
@@ -222,15 +224,21 @@ async fn torment_and_check(mut scene: Scene<'_>, start: &Start, args: &Args, his
     // Not earlier: a node of an earlier release may have no such routes.
     scene.load.add_events();
     scene.load.add_readings();
+    let listener = history.clone();
+    let listener = move |event: &SpendEvent| listener.note(Entry::Spend(event.clone()));
+    let spenders = Spenders::start(scene.cluster, args.rate, Box::new(listener));
+    spenders.get_decisions().await;
     scene.load.flows().await;
     // Readings of release 0.4 have no ids, so a closing would take their corrections for losses.
     if args.upgrade_from.is_none() || !books.is_empty() {
         books.close(headcount(), scene.cluster);
     }
-    nemesis::torment(&mut scene, &possible, deadline, history).await;
+    nemesis::torment(&mut scene, &spenders, &possible, deadline, history).await;
     history.note(Entry::FaultsAreOver);
     println!("all faults are over; checking every node");
     let ledger: Ledger = scene.load.settle(scene.cluster).await;
+    spenders.reach_limits().await;
+    spenders.finish(scene.cluster).await;
     let differences = ending::differences(scene.cluster, &ledger).await;
     for difference in &differences {
         history.note(Entry::Difference {
@@ -243,8 +251,8 @@ async fn torment_and_check(mut scene: Scene<'_>, start: &Start, args: &Args, his
     history.note(Entry::Billed { closings });
     let attempted = || ledger.tenants().map(|(_, attempted)| attempted);
     let items = attempted().sum();
-    // One more tenant has only readings.
-    let tenants = attempted().count() + 1;
+    // The tenant of the readings and the spending tenants have no items.
+    let tenants = attempted().count() + 1 + SPENDING.len();
     scene.cluster.stop_and_verify(tenants, items);
     if differences.is_empty() {
         history.note(Entry::Verified { items });

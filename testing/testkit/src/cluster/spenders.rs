@@ -61,6 +61,30 @@ impl Spend {
     }
 }
 
+/// The highest numbers of one coordinator's attempts, by outcome.
+#[derive(Debug, Default)]
+struct Latest {
+    decided: u64,
+    new: u64,
+    refused: u64,
+}
+
+impl Latest {
+    fn note(&mut self, number: u64, outcome: Outcome) {
+        match outcome {
+            Outcome::New(_) => self.new = self.new.max(number),
+            Outcome::Refused(_) => self.refused = self.refused.max(number),
+            Outcome::Repeat(_) => {}
+            Outcome::Unknown => return,
+        }
+        self.decided = self.decided.max(number);
+    }
+
+    fn new_and_refused(&self) -> u64 {
+        self.new.min(self.refused)
+    }
+}
+
 struct Shared {
     faces: Vec<Face>,
     http: Client,
@@ -70,8 +94,7 @@ struct Shared {
     /// The source of ids, and of the numbers of attempts.
     numbers: AtomicU64,
     refusals_by_tenant: [AtomicU64; SPENDING.len()],
-    /// For each coordinator, the highest numbers of a new and of a refused attempt.
-    latest: Vec<[AtomicU64; 2]>,
+    latest: Vec<Mutex<Latest>>,
     is_done: AtomicBool,
 }
 
@@ -100,12 +123,7 @@ impl Shared {
             Err(_) => Outcome::Unknown,
         };
         self.tell(&SpendEvent::Answered { number, outcome });
-        let [new, refused] = &self.latest[face];
-        match outcome {
-            Outcome::New(_) => _ = new.fetch_max(number, Ordering::SeqCst),
-            Outcome::Refused(_) => _ = refused.fetch_max(number, Ordering::SeqCst),
-            Outcome::Repeat(_) | Outcome::Unknown => {}
-        }
+        self.latest[face].lock().note(number, outcome);
         outcome
     }
 
@@ -148,7 +166,7 @@ impl Spenders {
         let faces = cluster.faces();
         let count = faces.len() as u64 * TENANTS * CLIENTS;
         let shared = Arc::new(Shared {
-            latest: faces.iter().map(|_| Default::default()).collect(),
+            latest: faces.iter().map(|_| Mutex::default()).collect(),
             faces,
             http: cluster.http.clone(),
             pause: Duration::from_secs(count) / rate,
@@ -171,25 +189,33 @@ impl Spenders {
         self.shared.tell(&SpendEvent::Partitioned(is_partitioned));
     }
 
+    /// Waits until every coordinator has answered a spend that began after this call with 200 or
+    /// 402.
+    pub async fn get_decisions(&self) {
+        self.wait_for("a decision", &self.shared.latest, |latest| latest.decided)
+            .await;
+    }
+
     /// Waits until every coordinator has admitted and refused spends that began after this call.
     pub async fn reach_limits(&self) {
-        for face in 0..self.shared.faces.len() {
-            self.reach_limit_at(face).await;
-        }
+        self.wait_for("a limit", &self.shared.latest, Latest::new_and_refused)
+            .await;
     }
 
     /// The same for one coordinator.
     pub async fn reach_limit_at(&self, face: usize) {
+        let latest = &self.shared.latest[face..=face];
+        self.wait_for("a limit", latest, Latest::new_and_refused)
+            .await;
+    }
+
+    async fn wait_for(&self, what: &str, latest: &[Mutex<Latest>], number: fn(&Latest) -> u64) {
         let start = self.shared.numbers.load(Ordering::SeqCst);
-        let what = format!("a new and a refused spend at coordinator {face}");
-        wait::until(&what, async || {
+        wait::until(&format!("spends that reach {what}"), async || {
             let has_failed = self.clients.iter().any(JoinHandle::is_finished);
             assert!(!has_failed, "a spend got a wrong answer; see above");
-            let mut latest = self.shared.latest[face].iter();
-            let is_reached = latest.all(|number| number.load(Ordering::SeqCst) > start);
-            is_reached
-                .then_some(())
-                .ok_or(self.shared.ledger.lock().figures)
+            let is_reached = latest.iter().all(|latest| number(&latest.lock()) > start);
+            is_reached.then_some(()).ok_or((start, latest))
         })
         .await;
     }
