@@ -87,7 +87,9 @@ fn object<'b, T: Deserialize<'b>>(what: &str, raw: &'b RawValue) -> Result<T, St
 
 /// The content of a string, or else the JSON text, so that a number keeps all its digits.
 fn text(raw: &RawValue) -> String {
-    serde_json::from_str(raw.get()).unwrap_or_else(|_| raw.get().to_owned())
+    let string = Some(raw.get()).filter(|json| json.starts_with('"'));
+    let content = string.and_then(|json| serde_json::from_str(json).ok());
+    content.unwrap_or_else(|| raw.get().to_owned())
 }
 
 fn scope_of(limit: LimitFields<'_>) -> Result<Scope, Problem> {
