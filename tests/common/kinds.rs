@@ -64,6 +64,7 @@ pub fn changes() -> Vec<Change> {
                 items("metered", 1, 1),
             ),
         ],
+        GroupKind::Horizon => Vec::new(),
         GroupKind::Mark => vec![
             erasure("erased items", "/tenants/counted"),
             erasure("erased readings", "/tenants/metered"),

@@ -8,7 +8,7 @@
 //! | field | bytes |
 //! |---|---|
 //! | magic `HCB` | 3 |
-//! | format version, 1 to 6 | 1 |
+//! | format version, 1 to 7 | 1 |
 //! | partition | 2 |
 //! | epoch | 16 |
 //! | sequence, 1 to 2^64 - 2 | 8 |
@@ -34,8 +34,8 @@
 //! A batch has the lowest version that can express it, because a counter of an earlier release
 //! halts at a batch that it cannot decode: version 2 only for kind 3, version 3 only with events,
 //! version 4 only with voids or marks, version 5 only with readings, version 6 only with
-//! [extended](headcount_model::GroupName::is_extended) ones. Each of these is a hash in a
-//! [group of its kind](headcount_model::GroupName).
+//! [extended](headcount_model::GroupName::is_extended) ones, version 7 only with a horizon. Each
+//! of these is a hash in a [group of its kind](headcount_model::GroupName).
 
 use thiserror::Error;
 
@@ -66,8 +66,11 @@ pub const VERSION_READINGS: u8 = 5;
 /// release 0.4. A cluster that has agreed on it also answers lists, and periods of any instants.
 pub const VERSION_EXTENDED: u8 = 6;
 
+/// The format version of batches with a horizon.
+pub const VERSION_HORIZON: u8 = 7;
+
 /// The newest format version that this release decodes.
-pub const VERSION_READ_MAX: u8 = VERSION_EXTENDED;
+pub const VERSION_READ_MAX: u8 = VERSION_HORIZON;
 
 /// The kinds of the part after the tenants.
 const KIND_NOTHING: u8 = 0;
@@ -181,6 +184,7 @@ fn version_for(items: &[TenantItems], acceptance: Option<&Acceptance>) -> u8 {
 pub fn version_to_agree(items: &[TenantItems]) -> Option<u8> {
     match first_kind(items) {
         GroupKind::Ids => None,
+        GroupKind::Horizon => Some(VERSION_HORIZON),
         _ if has_extended(items) => Some(VERSION_EXTENDED),
         GroupKind::ReadingIds | GroupKind::Readings => Some(VERSION_READINGS),
         _ if has_readings(items) => Some(VERSION_READINGS),
@@ -392,8 +396,8 @@ mod tests {
 
     use super::*;
     use headcount_model::{
-        COMPLETED_PER_RECORD_MAX, GroupName, GroupedItems, Partitioning, Quarter, SEQUENCE_MAX,
-        TenantName, item_count,
+        COMPLETED_PER_RECORD_MAX, GroupName, GroupedItems, Horizon, Partitioning, Quarter,
+        SEQUENCE_MAX, TenantName, item_count,
     };
 
     /// Valid sequences, including the extremes.
@@ -414,6 +418,7 @@ mod tests {
                 Some(quarter) => tenant.sightings(quarter),
                 None if kind == 0 => GroupName::of_mark(tenant.tenant()),
                 None if kind == 1 => tenant.voids(),
+                None if kind == 2 => GroupName::of_horizon(Horizon::at_ms(1 << 40)),
                 None => tenant.into(),
             },
             hashes: hashes.into(),
@@ -434,6 +439,7 @@ mod tests {
     /// The first version that has all kinds of these groups.
     fn first_version(groups: &[TenantItems]) -> u8 {
         let versions = groups.iter().map(|group| match group.tenant.kind() {
+            GroupKind::Horizon => 7,
             GroupKind::Mark | GroupKind::Voids => 4,
             GroupKind::Readings if group.tenant.is_extended() => 6,
             GroupKind::ReadingIds | GroupKind::Readings => 5,
@@ -642,6 +648,15 @@ mod tests {
         let bytes = summed([b"HCB\x04", HEAD, b"\x02\0\0\0", mark, void, b"\0"].concat());
         assert_eq!(encode(&taking_back()), bytes);
         assert_eq!(decode(&bytes), Ok(taking_back()));
+    }
+
+    #[test]
+    fn the_bytes_of_a_horizon_never_change() {
+        let name = b"\x01\0\0\0\x15\0\x0d00000001748736000000\x01\0\0\0";
+        let bytes = summed([b"HCB\x07", HEAD, name, &[0; 13]].concat());
+        let keys = TenantItems::horizon(Horizon::at_ms(1_748_736_000_000), Partitioning::SINGLE);
+        let batch = decode(&bytes).expect("valid");
+        assert_eq!((batch.tenants(), encode(&batch)), (&[keys][..], bytes));
     }
 
     /// docs/testing/schedules.md, 16: the barriers of an upgraded counter reach counters that are

@@ -45,7 +45,7 @@ impl ErasedTenants {
     #[must_use]
     pub fn hides(&self, group: &GroupName) -> bool {
         !self.is_empty()
-            && group.kind() != GroupKind::Mark
+            && !matches!(group.kind(), GroupKind::Mark | GroupKind::Horizon)
             && self.names.contains(group.tenant().as_str())
     }
 

@@ -1,12 +1,13 @@
 //! The name of a group of keys. A group holds one of the following for a tenant: its ids, its
 //! sightings in one quarter-hour, its voids, the mark that erases it, the ids of its readings, or
-//! its readings that share one version.
+//! its readings that share one version. Only the group of a [`Horizon`] belongs to no tenant.
 //!
 //! Invariant: a group has exactly one name, and no tenant name collides with the name of another
 //! kind of group. Groups sort by [kind](GroupKind), then by tenant, then by time.
 //!
 //! | group | name |
 //! |---|---|
+//! | horizon | byte 0x0D, its Unix milliseconds as 20 decimal digits |
 //! | mark | byte 0x0E, the tenant's name |
 //! | voids | byte 0x0F, the tenant's name |
 //! | sightings | byte 0x10, the tenant's name, byte 0x01, the number of the quarter-hour |
@@ -26,7 +27,7 @@ use std::fmt;
 use smol_str::{SmolStr, SmolStrBuilder};
 use strum::VariantArray;
 
-use super::{CheckedTenant, NameError, Quarter, TenantName, Version, check_item_id};
+use super::{CheckedTenant, Horizon, NameError, Quarter, TenantName, Version, check_item_id};
 use crate::reading::{VersionParts, split_at};
 
 /// Sorts before every character that a tenant's name can contain.
@@ -35,13 +36,15 @@ const SEPARATOR: char = '\x01';
 const ID_SEPARATOR: char = '\0';
 const DIGITS: usize = 4;
 const DIGIT_BITS: usize = Quarter::BITS as usize / DIGITS;
+const HORIZON_DIGITS: usize = 20;
 const ZERO: u8 = b'0';
 
 /// What the keys of a group are, in the order in which groups sort.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, VariantArray)]
 pub enum GroupKind {
-    /// The tombstone of an erased tenant. Sorts first, so that a reader sees it before the keys
-    /// that it hides.
+    /// A [`Horizon`]. Sorts first, so that a reader sees it before the readings that it expires.
+    Horizon,
+    /// The tombstone of an erased tenant. Sorts before the keys that it hides.
     Mark,
     /// Ids that do not count, whether they are posted before or after the void.
     Voids,
@@ -65,6 +68,7 @@ impl GroupKind {
     #[inline]
     const fn prefix(self) -> Option<u8> {
         match self {
+            Self::Horizon => Some(0x0d),
             Self::Mark => Some(0x0e),
             Self::Voids => Some(0x0f),
             Self::Sightings => Some(0x10),
@@ -99,7 +103,7 @@ impl GroupKind {
     #[must_use]
     pub fn takes_back(self) -> bool {
         match self {
-            Self::Mark | Self::Voids => true,
+            Self::Horizon | Self::Mark | Self::Voids => true,
             Self::Sightings | Self::ReadingIds | Self::Readings | Self::Ids => false,
         }
     }
@@ -110,7 +114,7 @@ impl GroupKind {
     pub fn needs_id(self) -> bool {
         match self {
             Self::Voids | Self::Sightings | Self::Readings => true,
-            Self::Mark | Self::ReadingIds | Self::Ids => false,
+            Self::Horizon | Self::Mark | Self::ReadingIds | Self::Ids => false,
         }
     }
 
@@ -118,6 +122,8 @@ impl GroupKind {
     #[must_use]
     pub fn groups_of(self, tenant: CheckedTenant<'_>) -> [GroupName; 2] {
         [Quarter::FIRST, Quarter::LAST].map(|quarter| match self {
+            // No store has this group.
+            Self::Horizon => GroupName::of_horizon(Horizon::NONE),
             Self::Mark => GroupName::of_mark(tenant),
             Self::Voids => GroupName::of_voids(tenant),
             Self::Sightings => GroupName::of_sightings(tenant, quarter),
@@ -157,6 +163,20 @@ impl GroupName {
             id.map(check_item_id).transpose()?;
         }
         CheckedTenant::new(tenant_of(text)).map(|_| Self(SmolStr::new(text)))
+    }
+
+    /// The group of a horizon.
+    #[must_use]
+    pub fn of_horizon(horizon: Horizon) -> Self {
+        let digits = format!("{:0HORIZON_DIGITS$}", horizon.ms());
+        Self(GroupKind::Horizon.name(CheckedTenant(&digits)).finish())
+    }
+
+    /// The horizon, if this is its group.
+    #[inline]
+    #[must_use]
+    pub fn horizon(&self) -> Option<Horizon> {
+        horizon_of(&self.0)
     }
 
     /// The group of a tenant's sightings in a quarter-hour.
@@ -266,9 +286,11 @@ impl GroupName {
     pub fn ids(&self) -> Self {
         match self.kind() {
             GroupKind::ReadingIds | GroupKind::Readings => Self::of_reading_ids(self.tenant()),
-            GroupKind::Mark | GroupKind::Voids | GroupKind::Sightings | GroupKind::Ids => {
-                self.tenant().into()
-            }
+            GroupKind::Horizon
+            | GroupKind::Mark
+            | GroupKind::Voids
+            | GroupKind::Sightings
+            | GroupKind::Ids => self.tenant().into(),
         }
     }
 
@@ -315,7 +337,7 @@ impl GroupName {
         split(&self.0).map(|(_, quarter)| quarter)
     }
 
-    /// The tenant whose keys these are.
+    /// The tenant whose keys these are. For a horizon, its digits stand in.
     #[inline]
     #[must_use]
     pub fn tenant(&self) -> CheckedTenant<'_> {
@@ -341,6 +363,7 @@ pub fn is_sightings(name: &str) -> bool {
 #[inline]
 pub(crate) fn tenant_of(name: &str) -> &str {
     match GroupKind::try_of(name) {
+        Some(GroupKind::Horizon) => horizon_of(name).map_or(name, |_| &name[1..]),
         Some(GroupKind::Mark | GroupKind::Voids | GroupKind::ReadingIds) => &name[1..],
         Some(GroupKind::Readings) => {
             split_at(&name[1..], SEPARATOR as u8).map_or(name, |(tenant, _)| tenant)
@@ -348,6 +371,14 @@ pub(crate) fn tenant_of(name: &str) -> &str {
         Some(GroupKind::Sightings) => split(name).map_or(name, |(tenant, _)| tenant),
         Some(GroupKind::Ids) | None => name,
     }
+}
+
+#[inline]
+fn horizon_of(name: &str) -> Option<Horizon> {
+    let digits = name.strip_prefix(char::from(GroupKind::Horizon.prefix()?))?;
+    let is_canonical = digits.len() == HORIZON_DIGITS && !digits.starts_with('+');
+    let time_ms = digits.parse().ok().filter(|ms| is_canonical && *ms > 0)?;
+    Some(Horizon::at_ms(time_ms))
 }
 
 /// Extracts the texts of the version and the id from the name of a group of readings.
@@ -429,6 +460,7 @@ impl fmt::Display for GroupName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.tenant().as_str())?;
         match (self.kind(), self.quarter()) {
+            (GroupKind::Horizon, _) => f.write_str(" (horizon of an expiry)"),
             (GroupKind::Mark, _) => f.write_str(" (mark of its erasure)"),
             (GroupKind::Voids, _) => f.write_str(" (voids)"),
             (GroupKind::ReadingIds | GroupKind::Readings, _) => f.write_str(" (readings)"),

@@ -15,9 +15,9 @@ use hashbrown::HashSet;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 use headcount_model::{
-    BatchId, GroupKind, GroupName, Growth, ItemHash, KeptGeneration, Marks, Measure, MeterQuestion,
-    Metered, Miss, Partition, PartitionCounts, Position, Shape, TenantItems, TenantName,
-    TenantRange, Usage, Verdict,
+    BatchId, GroupKind, GroupName, Growth, Horizon, ItemHash, KeptGeneration, Marks, Measure,
+    MeterQuestion, Metered, Miss, Partition, PartitionCounts, Position, Shape, TenantItems,
+    TenantName, TenantRange, Usage, Verdict,
 };
 
 use crate::disk::chunk::record::{Change, Record};
@@ -74,14 +74,12 @@ struct Items {
 }
 
 /// Adds a reading to the record of its id. Returns whether the record changed.
-fn add_reading(record: &mut Record, group: &GroupName, hash: ItemHash) -> bool {
+fn add_reading(record: &mut Record, group: &GroupName, hash: ItemHash, horizon: Horizon) -> bool {
     group.reading().is_some_and(|(version, id)| {
         let id = id
             .filter(|id| ItemHash::of_id(id) == hash)
             .unwrap_or_default();
-        let is_change = record.yields_to(&version, id);
-        record.add(&version, id);
-        is_change
+        record.accept(&version, id, horizon)
     })
 }
 
@@ -117,13 +115,13 @@ impl Items {
         self.tenants.totals(|_| true)
     }
 
-    fn add_reading(&mut self, group: &GroupName, hash: ItemHash) {
+    fn add_reading(&mut self, group: &GroupName, hash: ItemHash, horizon: Horizon) {
         let known = self.readings.entry((group.tenant().into(), hash));
-        add_reading(known.or_default(), group, hash);
+        add_reading(known.or_default(), group, hash, horizon);
     }
 
     /// The meters of all readings, derived anew.
-    fn meters(&self) -> Meters {
+    fn meters(&self, horizon: Horizon) -> Meters {
         let mut meters = Meters::default();
         for ((tenant, hash), record) in &self.readings {
             meters.apply(&Change {
@@ -131,6 +129,7 @@ impl Items {
                 hash: *hash,
                 before: Record::default(),
                 after: record.clone(),
+                horizon,
             });
         }
         meters
@@ -292,6 +291,7 @@ impl Store for MemoryStore {
         mut marks: Option<&mut Marks>,
     ) -> Result<u64, StoreError> {
         let erased = Arc::clone(self.shared.committed.read().erased());
+        let horizon = self.shared.committed.read().horizon();
         let known = self.shared.items.read();
         let partitioning = known.tenants.partitioning();
         let (mut added, mut place) = (0, 0);
@@ -302,6 +302,7 @@ impl Store for MemoryStore {
                 continue;
             }
             if items.kind() == GroupKind::Readings {
+                let horizon = horizon.max(self.staged.horizon());
                 for hash in &items.hashes {
                     let id = (items.tenant.tenant().into(), *hash);
                     let mut before = known.readings.get(&id).cloned().unwrap_or_default();
@@ -309,13 +310,14 @@ impl Store for MemoryStore {
                     let staged = staged.filter(|reading| {
                         (reading.0.ids(), reading.1) == (items.tenant.ids(), *hash)
                     });
-                    staged.for_each(|(group, _)| _ = add_reading(&mut before, group, *hash));
-                    let miss =
-                        (items.tenant.version()).and_then(|version| before.versions.miss(&version));
+                    staged
+                        .for_each(|(group, _)| _ = add_reading(&mut before, group, *hash, horizon));
+                    let miss = (items.tenant.version())
+                        .and_then(|version| before.versions.miss_at(&version, horizon));
                     (self.misses).extend(miss.map(|miss| (items.tenant.clone(), *hash, miss)));
                     let corrects = |version| is_correction(&before.versions, &version, miss);
                     self.corrections += u64::from(items.tenant.version().is_some_and(corrects));
-                    if add_reading(&mut before, &items.tenant, *hash) {
+                    if add_reading(&mut before, &items.tenant, *hash, horizon) {
                         self.staged.add_reading(items.tenant.clone(), *hash);
                         added += 1;
                     }
@@ -380,7 +382,7 @@ impl Store for MemoryStore {
         items.keys.extend(self.staged_keys.drain());
         items.tenants.apply(&self.staged);
         for (group, hash) in self.staged.readings() {
-            items.add_reading(group, *hash);
+            items.add_reading(group, *hash, committed.horizon());
         }
         committed.apply(&self.staged, &items.tenants);
         let added = self.staged.added_by_name(&items.tenants);
@@ -427,7 +429,7 @@ impl Store for MemoryStore {
             match group.kind() {
                 GroupKind::Readings => hashes
                     .iter()
-                    .for_each(|hash| items.add_reading(group, *hash)),
+                    .for_each(|hash| items.add_reading(group, *hash, committed.horizon())),
                 _ => committed.add_ingested(group, items.insert(group, hashes)),
             }
         }
@@ -537,8 +539,8 @@ impl StoreReader for MemoryReader {
         committed: &RwLockReadGuard<'_, CommittedState>,
         question: &MeterQuestion,
     ) -> PendingRead<Scan<Metered>> {
-        let mut begun = Begun::new(question.clone(), Arc::default(), committed.reading_ids());
-        begun.add(&self.shared.items.read().meters());
+        let mut begun = Begun::new(question.clone(), committed);
+        begun.add(&self.shared.items.read().meters(committed.horizon()));
         let found = begun.finish(&[], &|_| false);
         found
             .map(|metered| Scan::Done(metered.unwrap_or_default()))
@@ -576,8 +578,15 @@ impl StoreReader for MemoryReader {
         Ok(Snapshot {
             committed: committed.clone(),
             items: Box::new(items.sorted().into_iter().map(Ok)),
-            readings: Records::new(Vec::new(), vec![items.meters().excerpt(committed.erased())])
-                .into_groups(),
+            readings: Records::new(
+                Vec::new(),
+                vec![
+                    items
+                        .meters(committed.horizon())
+                        .excerpt(committed.erased()),
+                ],
+            )
+            .into_groups(committed.horizon()),
             counts: Box::new(counts),
         })
     }

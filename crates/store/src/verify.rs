@@ -6,7 +6,7 @@
 
 use crate::util::hash::{STORED_SEEDS, fold, name_hash};
 use crate::{GroupCounts, Snapshot, StoreError, StoreReader};
-use headcount_model::{GroupKind, GroupName, Partition, Partitioning, TenantItems};
+use headcount_model::{GroupKind, GroupName, Horizon, Partition, Partitioning, TenantItems};
 
 /// A tenant with a stored count that is not the number of its stored items.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,13 +32,17 @@ pub struct Recount {
     pub voids: u64,
     /// Number of marks read.
     pub marks: u64,
+    /// Number of keys of horizons read.
+    pub horizons: u64,
+    /// The greatest of these horizons.
+    pub horizon: Horizon,
     /// Number of sightings read, which are not items.
     pub sightings: u64,
     /// Number of ids of readings, voided or not.
     pub reading_ids: u64,
     /// A checksum of all keys and readings, to compare stores: the sum of a hash of each. It
     /// depends neither on their order nor on how they are divided among partitions, so it leaves
-    /// out marks.
+    /// out marks and horizons. An expired reading counts as its stub, purged or not.
     pub checksum: u64,
     /// Number of items that belong to another partition than the store's.
     pub misplaced: u64,
@@ -65,7 +69,7 @@ impl Recount {
     /// Number of keys of all kinds that were read.
     #[must_use]
     pub fn keys(&self) -> u64 {
-        self.ids + self.reading_ids + self.sightings + self.voids + self.marks
+        self.ids + self.reading_ids + self.sightings + self.voids + self.marks + self.horizons
     }
 
     /// Adds items that were read from the store of `partition`.
@@ -80,7 +84,9 @@ impl Recount {
             partitioning.of_tenant(tenant),
         );
         let (kind, keys) = (items.tenant.kind(), items.hashes.len() as u64);
+        self.horizon = self.horizon.max(items.tenant.horizon().unwrap_or_default());
         match kind {
+            GroupKind::Horizon => self.horizons += keys,
             GroupKind::Mark => self.marks += keys,
             GroupKind::Voids => self.voids += keys,
             GroupKind::Sightings => self.sightings += keys,
@@ -91,7 +97,7 @@ impl Recount {
         self.items = self.ids.saturating_sub(self.voids);
         for hash in &items.hashes {
             self.misplaced += u64::from(of_tenant.of(hash) != partition);
-            if kind == GroupKind::Mark {
+            if let GroupKind::Horizon | GroupKind::Mark = kind {
                 continue;
             }
             let [a, b, c, d, rest @ ..] = hash.0;

@@ -75,7 +75,7 @@ metrics! {
     POSTS_WAITING_BYTES: Gauge "headcount_posts_waiting_bytes" [],
         "Bytes of the posts admitted but not durable yet";
     SPENDS: Counter "headcount_spends_total" ["outcome"],
-        "Valid spends by outcome: admitted, repeat, refused, id_used, or failed without a decision";
+        "Valid spends by outcome: admitted, repeat, refused, id_used, expired or failed";
     SPEND_SECONDS: Histogram "headcount_spend_duration_seconds" [],
         "Seconds from the arrival of a valid spend to its outcome";
     READS: Counter "headcount_reads_total" ["consistency", "exact"],
@@ -113,6 +113,8 @@ metrics! {
         "Changes to stored readings: a greater revision, another meter, an earlier time or a void";
     READINGS_CONFLICTING: Counter "headcount_readings_conflicting_total" [],
         "Readings that repeated an id, a revision and a meter with other values or dimensions";
+    READINGS_EXPIRED: Counter "headcount_readings_expired_total" [],
+        "Posted readings that were dated before the horizon, and so do not count";
     COMMIT_SECONDS: Histogram "headcount_commit_duration_seconds" [],
         "Seconds that a commit took";
     DELIVERY_WAIT_SECONDS: Histogram "headcount_delivery_wait_duration_seconds" [],

@@ -123,7 +123,9 @@ pub(crate) fn lookup(store: &DiskReader) -> impl Fn(&GroupName, &str) -> Option<
             reading.finish().ok()
         };
         match group.kind() {
-            GroupKind::Mark | GroupKind::ReadingIds | GroupKind::Readings => Some(false),
+            GroupKind::Horizon | GroupKind::Mark | GroupKind::ReadingIds | GroupKind::Readings => {
+                Some(false)
+            }
             GroupKind::Voids => is_voided(),
             GroupKind::Sightings => {
                 let all = sightings.get_or_init(|| keys_up_to(store, GroupKind::Sightings));

@@ -193,7 +193,7 @@ impl MergeHarm {
                 }
                 // Events are counted via their ids, and readings via their versions, below.
                 GroupKind::Sightings | GroupKind::ReadingIds | GroupKind::Readings => {}
-                GroupKind::Mark => {}
+                GroupKind::Horizon | GroupKind::Mark => {}
             }
         }
         while let Some(((tenant, _), versions)) = keys.next_reading().await? {
@@ -218,6 +218,7 @@ impl MergeHarm {
         while let Some((group, hashes)) = earlier.next().await? {
             let gone = later.lacking(&group, hashes).await?.len() as u64;
             let (harm, keys) = match group.kind() {
+                GroupKind::Horizon => continue,
                 GroupKind::Mark => (Harm::Erases, 0),
                 GroupKind::Voids => (Harm::Voids, gone),
                 GroupKind::Sightings => (Harm::RevivesEvents, gone),
@@ -245,7 +246,7 @@ impl MergeHarm {
         let (mut found, mut new) = (Self::default(), Vec::new());
         while let Some((group, hashes)) = own.next().await? {
             match group.kind() {
-                GroupKind::Mark => continue,
+                GroupKind::Horizon | GroupKind::Mark => continue,
                 GroupKind::Voids => {}
                 // These kinds only add data, and sort after the voids.
                 GroupKind::Sightings | GroupKind::ReadingIds | GroupKind::Ids => break,
@@ -459,6 +460,7 @@ mod tests {
     /// Changes to [`common`] by each kind of key, with their harm if no history is shared.
     fn changes() -> Vec<(Vec<TenantItems>, &'static str)> {
         let of = |kind: &GroupKind| match kind {
+            GroupKind::Horizon => Vec::new(),
             GroupKind::Mark => vec![(vec![mark("t")], "")],
             GroupKind::Voids => vec![(vec![keys(name("t").voids(), 0..2)], "void 2 items")],
             GroupKind::Sightings => {

@@ -10,7 +10,7 @@ use super::encode::checksum;
 use super::{
     FRAME_BYTES_MAX, FRAME_HEAD_BYTES, KIND_END, KIND_HEAD, KIND_KEYS, KIND_POSITION, MAGIC,
     POSITION_BYTES_MAX, PREAMBLE_BYTES, Part, RANGES_MAX, SnapshotError, VERSION, VERSION_DATED,
-    VERSION_DELETIONS, VERSION_EXTENDED, VERSION_READINGS,
+    VERSION_DELETIONS, VERSION_EXTENDED, VERSION_HORIZON, VERSION_READINGS,
 };
 use headcount_model::{
     Epoch, EpochPosition, Fields, GroupKind, GroupName, ItemHash, Partition, Partitioning,
@@ -169,7 +169,7 @@ impl SnapshotDecoder {
         };
         let mut fields = Fields(&preamble[MAGIC.len()..]);
         self.version = u32::from_le_bytes(fields.take()?);
-        if !(VERSION..=VERSION_EXTENDED).contains(&self.version) {
+        if !(VERSION..=VERSION_HORIZON).contains(&self.version) {
             return Err(SnapshotError::Version(self.version));
         }
         self.all.update(preamble);
@@ -231,6 +231,7 @@ impl SnapshotDecoder {
         loop {
             let (group, hashes) = fields.take_tenant()?;
             let (needed, rule) = match group.kind() {
+                GroupKind::Horizon => (VERSION_HORIZON, "only version 6 has a horizon"),
                 GroupKind::Mark | GroupKind::Voids => {
                     (VERSION_DELETIONS, "only version 3 has voids and marks")
                 }

@@ -7,7 +7,8 @@ use std::iter::Peekable;
 
 use super::{
     FRAME_BYTES_MAX, FRAME_HEAD_BYTES, KIND_END, KIND_HEAD, KIND_KEYS, KIND_POSITION, MAGIC,
-    RANGES_MAX, VERSION, VERSION_DATED, VERSION_DELETIONS, VERSION_EXTENDED, VERSION_READINGS,
+    RANGES_MAX, VERSION, VERSION_DATED, VERSION_DELETIONS, VERSION_EXTENDED, VERSION_HORIZON,
+    VERSION_READINGS,
 };
 use headcount_model::{
     EpochKey, EpochPosition, GroupKind, GroupName, ITEM_HASH_BYTES, ItemHash, Sequence, TenantItems,
@@ -81,6 +82,7 @@ impl SnapshotEncoder {
         content.extend_from_slice(&(entries(self.committed.position()) as u32).to_le_bytes());
         let mut out = MAGIC.to_vec();
         let version = match self.committed.sightings() {
+            _ if !self.committed.horizon().is_none() => VERSION_HORIZON,
             _ if self.committed.has_extended() => VERSION_EXTENDED,
             _ if self.committed.reading_ids() > 0 => VERSION_READINGS,
             _ if self.committed.has_deletions() => VERSION_DELETIONS,

@@ -10,7 +10,7 @@
 //! | field | bytes |
 //! |---|---|
 //! | magic `HCSN` | 4 |
-//! | format version: 1; 2 with sightings; 3 with voids or marks; 4 with readings; 5 see below | 4 |
+//! | format version: 1; 2 with sightings; 3 with voids or marks; 4 with readings; 5, 6 below | 4 |
 //! | frames: one head, any number of positions, any number of keys, one end | |
 //!
 //! A frame:
@@ -39,7 +39,8 @@
 //! Readings follow all other keys, ascending by tenant and hash. Version 5 is only for
 //! [extended](GroupName::is_extended) readings, so an older counter can catch up until its cluster
 //! has agreed to use them. The text of their ids is never left out: anti-entropy compares
-//! positions, not content, and would not bring it back.
+//! positions, not content, and would not bring it back. Version 6 is only for a store with a
+//! horizon, which is its first key. Expired readings are sent as stubs, even before their purge.
 
 mod decode;
 mod encode;
@@ -63,6 +64,8 @@ const VERSION_DELETIONS: u32 = 3;
 const VERSION_READINGS: u32 = 4;
 /// The version of a snapshot with extended readings, which release 0.4 cannot read.
 const VERSION_EXTENDED: u32 = 5;
+/// The version of a snapshot with a horizon, which release 0.6 cannot read.
+const VERSION_HORIZON: u32 = 6;
 /// Bytes of the stream before its first frame.
 const PREAMBLE_BYTES: usize = 8;
 /// Bytes of a frame before its content.

@@ -86,7 +86,7 @@ fn misses(store: &mut impl Store, batch: &Batch) -> Vec<(usize, Miss)> {
     (found.filter_map(|(index, item)| Some((index, *misses.get(&item)?)))).collect()
 }
 
-/// Splits the groups of a batch into deletions (erasure marks and voids) and the rest.
+/// Splits the groups of a batch into deletions (horizons, erasure marks and voids) and the rest.
 fn split(batch: &Batch) -> (&[TenantItems], &[TenantItems]) {
     let groups = batch.tenants();
     let back = groups.iter().take_while(|group| group.kind().takes_back());
@@ -120,7 +120,7 @@ fn insert(
     let new = store.insert_all(partition, &ids, marks)?;
     let dated = added.partition_point(|group| match group.kind() {
         GroupKind::Sightings | GroupKind::ReadingIds | GroupKind::Readings => true,
-        GroupKind::Ids | GroupKind::Voids | GroupKind::Mark => false,
+        GroupKind::Ids | GroupKind::Voids | GroupKind::Mark | GroupKind::Horizon => false,
     });
     Ok((
         new,

@@ -180,7 +180,7 @@ impl SnapshotCollector {
                     GroupKind::Sightings => self.sightings += hashes.len() as u64,
                     GroupKind::Voids => self.voids += hashes.len() as u64,
                     GroupKind::Readings => self.readings += hashes.len() as u64,
-                    GroupKind::Mark | GroupKind::ReadingIds => {}
+                    GroupKind::Horizon | GroupKind::Mark | GroupKind::ReadingIds => {}
                 }
                 self.keys.push((group, hashes));
                 if self.waiting >= INGEST_ITEMS_MAX {

@@ -245,6 +245,24 @@ impl Version {
         Self(text.into())
     }
 
+    /// What is kept of an expired version: its meters and its revision. With the time 0, a stub
+    /// sorts before every retry, but after a void and after every greater revision.
+    #[must_use]
+    pub fn stub(&self) -> Self {
+        Self::stub_of(
+            self.parts().revision,
+            &SmallVec::<[_; 8]>::from_iter(self.meters()),
+        )
+    }
+
+    /// The stub of up to [`VALUES_MAX`] ascending meters.
+    fn stub_of(revision: u64, meters: &[&str]) -> Self {
+        let mut text = String::with_capacity(64);
+        push_names(&mut text, meters.iter().copied());
+        text.push('/');
+        Self::with_numbers(text, revision, 0, meters.iter().map(|_| Decimal::ZERO))
+    }
+
     /// Keeps only the meters that satisfy `is_kept`; `None` if no meter does.
     #[must_use]
     pub fn only_in(&self, is_kept: impl Fn(&str) -> bool) -> Option<Self> {

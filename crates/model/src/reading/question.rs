@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use super::list::{EntryPage, ListOf};
 use super::meters::{PageOf, TenantSpan};
 use super::page::MeterPage;
-use super::versions::Versions;
-use crate::{DISTINCT_PAIRS_SMALL, ItemHash, TenantName};
+use super::versions::{ExpiredRevisions, Versions};
+use crate::{DISTINCT_PAIRS_SMALL, Horizon, ItemHash, TenantName};
 
 /// In a look-up by id, a partition omits further versions after this many bytes.
 pub const BY_ID_BYTES_MAX: usize = 512 << 10;
@@ -74,6 +74,17 @@ impl MeterQuestion {
         }
     }
 
+    /// Whether the question has a period that begins before `horizon`, and so has no answer.
+    #[must_use]
+    pub fn begins_before(&self, horizon: Horizon) -> bool {
+        match self {
+            _ if horizon.is_none() => false,
+            Self::Page(asked) | Self::PageBetween(asked) => asked.boundaries_ms()[0] < horizon.ms(),
+            Self::List(asked) => asked.times_ms.start < horizon.ms(),
+            Self::Names(_) | Self::NamesIn(_) | Self::Versions(..) | Self::ById(..) => false,
+        }
+    }
+
     /// Whether the answer may have megabytes of distinct values.
     #[must_use]
     pub fn is_large(&self) -> bool {
@@ -106,6 +117,14 @@ pub struct Metered {
     /// [`BY_ID_BYTES_MAX`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub by_id: BTreeMap<ItemHash, Option<Versions>>,
+    /// The expired meters of the requested ids, which `versions` and `by_id` leave out.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub expired: BTreeMap<ItemHash, ExpiredRevisions>,
+    /// The horizon of the commit that was read. If the question
+    /// [begins before](MeterQuestion::begins_before) it, nothing else was read, and the counter
+    /// must refuse.
+    #[serde(default, skip_serializing_if = "Horizon::is_none")]
+    pub horizon: Horizon,
     /// A page of a list.
     #[serde(default, skip_serializing_if = "EntryPage::is_blank")]
     pub list: EntryPage,
@@ -151,6 +170,8 @@ impl Metered {
         self.has_more_names |= other.has_more_names;
         self.versions.absorb(&other.versions);
         self.by_id.extend(other.by_id);
+        self.expired.extend(other.expired);
+        self.horizon = self.horizon.max(other.horizon);
         self.ids += other.ids;
     }
 }

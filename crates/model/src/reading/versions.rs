@@ -9,7 +9,11 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-use super::Version;
+use super::{VALUES_MAX, Version};
+use crate::Horizon;
+
+/// The revision of each meter of an id whose counting version has expired.
+pub type ExpiredRevisions = BTreeMap<String, u64>;
 
 /// The versions of one id that count in at least one meter, or the id's void.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -36,6 +40,8 @@ pub enum Miss {
     Voided,
     /// The id already has a higher revision in one of the reading's meters.
     Outranked,
+    /// The reading is dated before the horizon.
+    Expired,
 }
 
 /// The number of readings with each [`Miss`].
@@ -47,6 +53,8 @@ pub struct Misses {
     pub voided: u32,
     /// See [`Miss::Outranked`].
     pub outranked: u32,
+    /// See [`Miss::Expired`].
+    pub expired: u32,
 }
 
 impl Misses {
@@ -56,6 +64,7 @@ impl Misses {
             Miss::Conflicting => &mut self.conflicting,
             Miss::Voided => &mut self.voided,
             Miss::Outranked => &mut self.outranked,
+            Miss::Expired => &mut self.expired,
         } += 1;
     }
 }
@@ -65,6 +74,7 @@ impl std::ops::AddAssign for Misses {
         self.conflicting += other.conflicting;
         self.voided += other.voided;
         self.outranked += other.outranked;
+        self.expired += other.expired;
     }
 }
 
@@ -162,20 +172,90 @@ impl Versions {
         self.is_empty() || !self.is_void() && (version.is_void() || version.meters().any(wins))
     }
 
+    /// Like [`Self::yields_to`], but expired versions differ only in their meters and revisions.
+    #[must_use]
+    pub fn yields_to_at(&self, version: &Version, horizon: Horizon) -> bool {
+        if !horizon.expires(version) {
+            return self.yields_to(version);
+        }
+        let rank = |version: &Version| (version.parts().revision, horizon.expires(version));
+        let wins = |meter| self.in_meter(meter).map(rank) < Some(rank(version));
+        !self.is_void() && version.meters().any(wins)
+    }
+
+    /// Replaces the expired versions by [stubs](Version::stub). Meters share a stub if they share
+    /// their revision, so the result does not depend on which expired versions have arrived.
+    pub fn expire(&mut self, horizon: Horizon) {
+        if !self.unordered().any(|version| horizon.expires(version)) {
+            return;
+        } else if let Known::One(only) = &mut self.0 {
+            *only = only.stub();
+            return;
+        }
+        let mut by_revision = BTreeMap::<_, Vec<_>>::new();
+        for (meter, revision) in self.expired(horizon) {
+            by_revision.entry(revision).or_default().push(meter);
+        }
+        let stubs = by_revision.iter().flat_map(|(revision, meters)| {
+            (meters.chunks(VALUES_MAX)).map(|meters| Version::stub_of(*revision, meters))
+        });
+        let kept = self.unordered().filter(|version| !horizon.expires(version));
+        *self = Vec::from_iter(stubs.chain(kept.cloned())).into();
+    }
+
+    fn expired(&self, horizon: Horizon) -> impl Iterator<Item = (&str, u64)> {
+        let expired = self
+            .counting()
+            .filter(move |(_, version)| horizon.expires(version));
+        expired.map(|(meter, version)| (meter, version.parts().revision))
+    }
+
+    /// Separates the expired meters from the others, for a lookup.
+    #[must_use]
+    pub fn split_expired(&self, horizon: Horizon) -> (Self, ExpiredRevisions) {
+        let expired = self.expired(horizon);
+        let expired: ExpiredRevisions = expired
+            .map(|(meter, revision)| (meter.to_owned(), revision))
+            .collect();
+        if expired.is_empty() {
+            return (self.clone(), expired);
+        }
+        let kept = self.entries().filter(|entry| !horizon.expires(entry));
+        (Vec::from_iter(kept).into(), expired)
+    }
+
     /// Whether `version` [contradicts](super::VersionParts::contradicts) a kept version, which
     /// suggests a bug in the sender.
     #[must_use]
     pub fn is_contradicted_by(&self, version: &Version) -> bool {
+        self.is_contradicted_at(version, Horizon::NONE)
+    }
+
+    /// Like [`Self::is_contradicted_by`], but an expired version contradicts nothing.
+    #[must_use]
+    pub fn is_contradicted_at(&self, version: &Version, horizon: Horizon) -> bool {
         let rivals = || version.meters().filter_map(|meter| self.in_meter(meter));
-        !self.is_empty()
-            && rivals().any(|rival| rival != version && rival.parts().contradicts(version.parts()))
+        let is_contradicted = |rival: &Version| {
+            rival != version
+                && !horizon.expires(rival)
+                && rival.parts().contradicts(version.parts())
+        };
+        !self.is_empty() && !horizon.expires(version) && rivals().any(is_contradicted)
     }
 
     /// Why `version` may not count as sent if it is added now. A different timestamp alone is a
     /// retry, not a conflict.
     #[must_use]
     pub fn miss(&self, version: &Version) -> Option<Miss> {
-        if self.is_empty() || version.is_void() {
+        self.miss_at(version, Horizon::NONE)
+    }
+
+    /// Like [`Self::miss`], but an expired version causes no conflict.
+    #[must_use]
+    pub fn miss_at(&self, version: &Version, horizon: Horizon) -> Option<Miss> {
+        if horizon.expires(version) {
+            return Some(Miss::Expired);
+        } else if self.is_empty() || version.is_void() {
             return None;
         } else if self.is_void() {
             return Some(Miss::Voided);
@@ -189,7 +269,8 @@ impl Versions {
                 || known.value(meter) == Some(value) && known.dimensions().eq(sent.dimensions());
             if known.revision > sent.revision {
                 return Some(Miss::Outranked);
-            } else if known.revision == sent.revision && !is_same() {
+            } else if known.revision == sent.revision && known.time_ms >= horizon.ms() && !is_same()
+            {
                 found = Some(Miss::Conflicting);
             }
         }

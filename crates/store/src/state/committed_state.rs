@@ -9,7 +9,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use headcount_model::{
-    Epoch, EpochKey, EpochPosition, ErasedTenants, GroupName, Partitioning, Position, Requirement,
+    Epoch, EpochKey, EpochPosition, ErasedTenants, GroupName, Horizon, Partitioning, Position,
+    Requirement,
 };
 
 use super::distinct::DistinctNames;
@@ -28,6 +29,8 @@ pub struct CommittedState {
     /// stores only the number of ids; the other totals are read from the runs.
     pub(crate) totals: KeyTotals,
     pub(crate) erased: Arc<ErasedTenants>,
+    /// The greatest horizon among the keys.
+    pub(crate) horizon: Horizon,
     /// Whether any reading may be extended. Stored in the manifest, not in a checkpoint.
     pub(crate) has_extended: bool,
     /// How often names were reopened since the store was opened. Only a reopening lets a removed
@@ -61,6 +64,7 @@ impl CommittedState {
             tenants,
             totals: KeyTotals::of_ids(items),
             erased: Arc::default(),
+            horizon: Horizon::NONE,
             has_extended: false,
             reopenings: 0,
             position: position.into(),
@@ -122,6 +126,12 @@ impl CommittedState {
     #[must_use]
     pub fn erased(&self) -> &Arc<ErasedTenants> {
         &self.erased
+    }
+
+    /// The instant before which readings have expired.
+    #[must_use]
+    pub fn horizon(&self) -> Horizon {
+        self.horizon
     }
 
     /// Whether there are voids or marks.
@@ -203,6 +213,7 @@ impl CommittedState {
         self.tenants.add(staged.tenants());
         self.totals += staged.added_totals(tenants);
         self.has_extended = self.has_extended || staged.has_extended();
+        self.horizon = self.horizon.max(staged.horizon());
         if !staged.erased().is_empty() {
             Arc::make_mut(&mut self.erased).extend(staged.erased().iter().cloned());
         }
@@ -219,6 +230,7 @@ impl CommittedState {
     pub(crate) fn add_ingested(&mut self, group: &GroupName, items: u64) {
         self.tenants.add(std::slice::from_ref(group));
         self.totals += KeyTotals::of([(group, items)]);
+        self.horizon = self.horizon.max(group.horizon().unwrap_or_default());
         if let Some(group) = group.erased() {
             Arc::make_mut(&mut self.erased).insert(group);
         }

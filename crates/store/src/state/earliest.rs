@@ -26,7 +26,11 @@ impl Earliest {
         match group.kind() {
             GroupKind::Voids => Some(Self::VOID),
             GroupKind::Sightings => group.quarter().map(Self::at),
-            GroupKind::Ids | GroupKind::Mark | GroupKind::ReadingIds | GroupKind::Readings => None,
+            GroupKind::Ids
+            | GroupKind::Horizon
+            | GroupKind::Mark
+            | GroupKind::ReadingIds
+            | GroupKind::Readings => None,
         }
     }
 

@@ -82,7 +82,10 @@ impl GrowthSample {
                     let group = GroupName::from(name.tenant());
                     self.present.add(&group, count, &mut self.random);
                 }
-                GroupKind::Mark | GroupKind::Sightings | GroupKind::Readings => {}
+                GroupKind::Horizon
+                | GroupKind::Mark
+                | GroupKind::Sightings
+                | GroupKind::Readings => {}
             }
         }
     }

@@ -9,6 +9,7 @@ use headcount_model::{GroupKind, GroupName};
 /// See the module documentation.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct KeyTotals {
+    pub(crate) horizons: u64,
     pub(crate) marks: u64,
     pub(crate) voids: u64,
     pub(crate) sightings: u64,
@@ -28,6 +29,7 @@ impl KeyTotals {
 
     pub(crate) fn of_kind(&mut self, kind: GroupKind) -> &mut u64 {
         match kind {
+            GroupKind::Horizon => &mut self.horizons,
             GroupKind::Mark => &mut self.marks,
             GroupKind::Voids => &mut self.voids,
             GroupKind::Sightings => &mut self.sightings,
@@ -45,10 +47,11 @@ impl KeyTotals {
     }
 
     pub(crate) fn all(self) -> u64 {
-        self.marks + self.voids + self.sightings + self.reading_ids + self.ids
+        self.horizons + self.marks + self.voids + self.sightings + self.reading_ids + self.ids
     }
 
     fn combine(&mut self, other: Self, with: fn(u64, u64) -> u64) {
+        self.horizons = with(self.horizons, other.horizons);
         self.marks = with(self.marks, other.marks);
         self.voids = with(self.voids, other.voids);
         self.sightings = with(self.sightings, other.sightings);

@@ -5,7 +5,7 @@
 
 use hashbrown::HashMap;
 
-use headcount_model::{BatchId, ErasedTenants, GroupName, ItemHash, Partition};
+use headcount_model::{BatchId, ErasedTenants, GroupName, Horizon, ItemHash, Partition};
 
 use super::key_totals::KeyTotals;
 use super::tenants::Tenants;
@@ -22,6 +22,7 @@ pub(crate) struct WriteBatch {
     records: Vec<(BatchId, u32)>,
     complete: Option<bool>,
     erased: ErasedTenants,
+    horizon: Horizon,
 }
 
 impl WriteBatch {
@@ -42,6 +43,7 @@ impl WriteBatch {
         let number = TenantNumber(u32::try_from(next).map_err(|_| StoreError::TenantsExhausted)?);
         self.tenants.push(group.clone());
         self.erased.extend(group.erased());
+        self.horizon = self.horizon.max(group.horizon().unwrap_or_default());
         self.numbers.insert(group.clone(), number);
         Ok(number)
     }
@@ -181,13 +183,18 @@ impl WriteBatch {
         &self.erased
     }
 
+    /// The greatest horizon that this batch adds.
+    pub(crate) fn horizon(&self) -> Horizon {
+        self.horizon
+    }
+
     /// Whether inserts drop the keys of a group, because its tenant is erased here or in
     /// `committed`. That includes a second mark.
     #[inline]
     pub(crate) fn drops(&self, committed: &ErasedTenants, group: &GroupName) -> bool {
         let has =
             |erased: &ErasedTenants| !erased.is_empty() && erased.contains(group.tenant().as_str());
-        has(committed) || has(&self.erased)
+        (has(committed) || has(&self.erased)) && group.horizon().is_none()
     }
 
     /// Applied batches with their checksums, in the order in which they were applied.
@@ -217,6 +224,7 @@ impl WriteBatch {
         self.records.clear();
         self.complete = None;
         self.erased = ErasedTenants::default();
+        self.horizon = Horizon::NONE;
     }
 }
 

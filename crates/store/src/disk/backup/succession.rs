@@ -115,12 +115,16 @@ impl Backup<'_> {
 /// Whether `newer` contains or hides each key of `older`, and no reading of `older` would supersede
 /// a reading of `newer`.
 fn contains(newer: Snapshot, older: Snapshot) -> Result<bool, StoreError> {
-    let erased = Arc::clone(newer.committed.erased());
+    let (erased, horizon) = (
+        Arc::clone(newer.committed.erased()),
+        newer.committed.horizon(),
+    );
     let mut held = keys(newer.items).peekable();
     for key in keys(older.items) {
         let key = key?;
         while take_if(&mut held, |held_key| *held_key < key)?.is_some() {}
-        if take_if(&mut held, |held_key| *held_key == key)?.is_none() && !erased.hides(&key.0) {
+        let is_obsolete = erased.hides(&key.0) || key.0.horizon().is_some_and(|its| its <= horizon);
+        if take_if(&mut held, |held_key| *held_key == key)?.is_none() && !is_obsolete {
             return Ok(false);
         }
     }
@@ -139,8 +143,9 @@ fn contains(newer: Snapshot, older: Snapshot) -> Result<bool, StoreError> {
                 }
             }
         }
-        let wins = (reading.0.reading())
-            .is_none_or(|(version, id)| record.yields_to(&version, id.unwrap_or_default()));
+        let wins = (reading.0.reading()).is_none_or(|(version, id)| {
+            record.yields_to(&version, id.unwrap_or_default(), horizon)
+        });
         if wins && !erased.hides(&reading.0) {
             return Ok(false);
         }

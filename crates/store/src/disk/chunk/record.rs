@@ -3,13 +3,16 @@
 //!
 //! Invariant: records merge by union. A known id text wins over a missing one, and affects neither
 //! the order of versions nor conflicts. A voided id has no text.
+//!
+//! A record whose versions have all expired gets no id text written. Until a purge, a union still
+//! has the text of its older rows.
 
 use std::sync::Arc;
 
 use smallvec::SmallVec;
 
 use crate::disk::chunk::ChunkRow;
-use headcount_model::{GroupName, ItemHash, TenantItems, TenantName, Version, Versions};
+use headcount_model::{GroupName, Horizon, ItemHash, TenantItems, TenantName, Version, Versions};
 
 /// See the module documentation.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -32,9 +35,38 @@ impl Record {
             && self.id.as_deref().is_none_or(|known| id < known)
     }
 
-    /// Whether adding `version` and the id text, which may be empty, would change the record.
-    pub(crate) fn yields_to(&self, version: &Version, id: &str) -> bool {
-        self.versions.yields_to(version) || self.yields_to_id(id)
+    /// Any version that has not expired. Only such a version brings or keeps the id text.
+    pub(crate) fn unexpired(&self, horizon: Horizon) -> Option<&Version> {
+        self.versions
+            .unordered()
+            .find(|version| !horizon.expires(version))
+    }
+
+    /// Whether [`Self::accept`] would change the record. The id text may be empty.
+    pub(crate) fn yields_to(&self, version: &Version, id: &str, horizon: Horizon) -> bool {
+        self.versions.yields_to_at(version, horizon)
+            || self.yields_to_id(id)
+                && !horizon.expires(version)
+                && self.unexpired(horizon).is_some()
+    }
+
+    /// Adds an incoming version, or its stub if it has expired. Returns whether the record changed.
+    pub(crate) fn accept(&mut self, version: &Version, id: &str, horizon: Horizon) -> bool {
+        let is_change = self.yields_to(version, id, horizon);
+        if is_change && horizon.expires(version) {
+            self.add(&version.stub(), "");
+        } else if is_change {
+            self.add(version, id);
+        }
+        is_change
+    }
+
+    /// Replaces the expired versions by stubs, and drops the id text if no other version is left.
+    pub(crate) fn expire(&mut self, horizon: Horizon) {
+        self.versions.expire(horizon);
+        if self.unexpired(horizon).is_none() {
+            self.id = None;
+        }
     }
 
     pub(crate) fn add(&mut self, version: &Version, id: &str) {
@@ -83,24 +115,36 @@ pub(crate) struct Change {
     pub(crate) hash: ItemHash,
     pub(crate) before: Record,
     pub(crate) after: Record,
+    pub(crate) horizon: Horizon,
 }
 
 impl Change {
-    /// The versions to store: the new ones or, if only the id text is new, any one to carry it.
+    /// The versions to store: the new ones and, if none of them can carry a new id text, one more.
     pub(crate) fn new_versions(&self) -> SmallVec<[&Version; 1]> {
-        let all = || self.after.versions.unordered();
+        let all = self.after.versions.unordered();
         let mut new =
-            SmallVec::from_iter(all().filter(|version| !self.before.versions.has(version)));
-        if new.is_empty() {
-            new.extend(all().take(1));
+            SmallVec::<[_; 1]>::from_iter(all.filter(|version| !self.before.versions.has(version)));
+        if self.after.id != self.before.id
+            && new.iter().all(|version| self.horizon.expires(version))
+        {
+            new.extend(self.after.unexpired(self.horizon));
         }
         new
     }
 
-    /// Passes the change's lines to `take`: removed entries with -1, added entries with 1.
+    /// The id text to store with the new versions.
+    pub(crate) fn id(&self) -> &str {
+        self.after
+            .unexpired(self.horizon)
+            .map_or("", |_| self.after.id())
+    }
+
+    /// Passes the change's lines to `take`: removed entries with -1, added entries with 1. There
+    /// are none before the horizon, where a purge may have removed the line to cancel.
     pub(crate) fn each_line(&self, mut take: impl FnMut(&Version, &str, i64)) {
         let [before, after] = [&self.before, &self.after].map(|record| {
             let mut entries = SmallVec::<[_; 1]>::from_iter(record.versions.entries());
+            entries.retain(|entry| !self.horizon.expires(entry));
             entries.sort_unstable_by(|one, other| one.as_str().cmp(other.as_str()));
             (entries, record.id())
         });
@@ -117,8 +161,8 @@ impl Change {
     }
 }
 
-/// The first version of a new id, as it was posted. Nearly every change is one, and this form needs
-/// no allocation.
+/// The first version of a new id, as it was posted and not expired. Nearly every change is one, and
+/// this form needs no allocation.
 pub(crate) struct FirstVersion {
     pub(crate) tenant: TenantName,
     pub(crate) hash: ItemHash,
@@ -152,9 +196,12 @@ impl StagedChange {
     }
 
     /// Edits the record that the id will have.
-    pub(crate) fn update(&mut self, edit: impl FnOnce(&mut Record)) {
+    pub(crate) fn update(&mut self, horizon: Horizon, edit: impl FnOnce(&mut Record)) {
         match self {
-            Self::Other(change) => edit(&mut change.after),
+            Self::Other(change) => {
+                change.horizon = horizon;
+                edit(&mut change.after);
+            }
             Self::First(first) => {
                 let ((version, id), mut after) = (first.texts(), Record::default());
                 after.add(&Version::trusted(version), id);
@@ -164,6 +211,7 @@ impl StagedChange {
                     hash: first.hash,
                     before: Record::default(),
                     after,
+                    horizon,
                 }));
             }
         }

@@ -3,13 +3,13 @@
 //! Invariant: a reading's effect is computed against all memtables and runs of the store.
 
 use super::shared::Shared;
-use crate::StoreError;
 use crate::disk::chunk::record::Change;
 use crate::disk::meters::facts::Facts;
 use crate::disk::meters::lookup::RecordLookup;
 use crate::disk::meters::records::IdRecord;
 use crate::disk::meters::spill::{Spill, SpillConfig};
-use headcount_model::{ErasedTenants, GroupName, ItemHash};
+use crate::{CommittedState, StoreError};
+use headcount_model::{GroupName, ItemHash};
 
 /// The most ingested readings that are buffered before they are looked up.
 const ARRIVED_MAX: usize = 4_096;
@@ -45,10 +45,11 @@ impl IngestReadings {
         let (arrived, version) = (std::mem::take(&mut self.arrived), shared.version());
         let facts = Facts::new(arrived.iter().map(|(group, hash)| (group, *hash)));
         let mut lookup = RecordLookup::new(&version.runs);
+        let horizon = shared.committed.read().horizon();
         for facts in facts.by_id() {
             let stored =
                 version.with_memtables(|memtables| facts.look_up(&mut lookup, memtables))?;
-            if let Some(change) = facts.applied_to(stored) {
+            if let Some(change) = facts.applied_to(stored, horizon) {
                 self.kept.memory.keep(&change);
                 shared.flush_if_full(&mut self.kept)?;
             }
@@ -57,12 +58,14 @@ impl IngestReadings {
     }
 
     /// The rows that these readings add to the current store, whose memtables must be flushed.
+    /// `committed` includes the ingested keys.
     pub(super) fn changes(
         mut self,
         shared: &Shared,
-        erased: &ErasedTenants,
+        committed: &CommittedState,
     ) -> Result<Spill, StoreError> {
         self.look_up(shared)?;
+        let (erased, horizon) = (committed.erased(), committed.horizon());
         let (version, mut changes) = (shared.version(), Spill::default());
         let mut lookup = RecordLookup::new(&version.runs);
         for records in self.kept.into_records() {
@@ -73,13 +76,17 @@ impl IngestReadings {
                 let IdRecord { tenant, hash, .. } = &arrived;
                 let before = lookup.find(&[], tenant, *hash)?;
                 let mut after = before.clone();
-                after.absorb(&arrived.record);
+                // Ascending, so that a version that loses to a stub brings no id text.
+                for version in arrived.record.versions.all() {
+                    after.accept(version, arrived.record.id(), horizon);
+                }
                 if after != before {
                     changes.memory.apply(&Change {
                         tenant: arrived.tenant,
                         hash: arrived.hash,
                         before,
                         after,
+                        horizon,
                     });
                     shared.flush_if_full(&mut changes)?;
                 }

@@ -290,6 +290,7 @@ fn read_committed_state(
     if manifest.has_deletions {
         let ids = committed.totals.ids;
         committed.restore_erased(kinds::marked(runs)?);
+        committed.horizon = kinds::horizon(runs)?;
         committed.totals = kinds::visible(runs, committed.erased())?;
         return (committed.totals.ids == ids)
             .then_some(committed)
@@ -389,7 +390,6 @@ impl<'r> Replay<'r> {
             if number > self.derived {
                 self.memtable.derive(&keys, &commit.older);
             }
-            self.apply_readings(&commit.readings, number > self.lines_derived)?;
             let position = &mut self.committed.position;
             for (id, _) in staged.records() {
                 if let Some(part) = position.get((id.partition, id.epoch))? {
@@ -397,6 +397,7 @@ impl<'r> Replay<'r> {
                 }
             }
             self.committed.apply(&staged, &self.memtable.tenants);
+            self.apply_readings(&commit.readings, number > self.lines_derived)?;
         }
         reader.check_tail()?;
         self.base = reader.next_commit();
@@ -418,7 +419,7 @@ impl<'r> Replay<'r> {
                 SmallVec::<[_; 2]>::from_iter([&self.memtable].into_iter().chain(older));
             let stored = facts.look_up(&mut lookup, &memtables)?;
             drop(memtables);
-            match facts.applied_to(stored) {
+            match facts.applied_to(stored, self.committed.horizon()) {
                 Some(change) if with_lines => self.memtable.meters.apply(&change),
                 Some(change) => self.memtable.meters.keep(&change),
                 None => {}

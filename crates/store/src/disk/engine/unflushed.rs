@@ -22,6 +22,7 @@ use crate::disk::{FLUSH_BYTES, RUN_KEY_BYTES_MAX};
 use crate::fs::vfs::Files;
 use crate::state::checkpoint::Image;
 use crate::{StoreError, TenantNumber};
+use headcount_model::Horizon;
 
 /// Bytes of a group in a block, in addition to its name and its hashes.
 const GROUP_BYTES_MAX: u64 = 6;
@@ -100,6 +101,7 @@ impl Unflushed {
             runs: &[],
             memory: &self.meters,
             erased: self.image.committed.erased(),
+            purged_before: Horizon::NONE,
         };
         readings.write(&mut writer)?;
         writer.finish().map(Some)

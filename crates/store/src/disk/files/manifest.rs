@@ -7,9 +7,9 @@
 //! commit (u64: the last one in runs and checkpoint), checkpoint (u64, 0 for none), first segment
 //! (u64), next number (u64), runs (u32 count; each its number u64 and keys u64), from version 3
 //! on the file of epochs (u64; in version 3 not 0), from version 6 on whether there may be
-//! voids, marks or readings (u8) and the last commit that needs no replay for the ledger (u64), in
-//! version 7 the same commit for lines (u64) and whether readings may be extended (u8), CRC-32
-//! (u32) of all preceding bytes.
+//! voids, marks or readings (u8) and the last commit that needs no replay for the ledger (u64),
+//! from version 7 on the same commit for lines (u64) and whether readings may be extended (u8),
+//! CRC-32 (u32) of all preceding bytes. In version 8, either commit may be [`NOT_DERIVED`].
 
 use crate::StoreError;
 use crate::disk::run::Run;
@@ -51,6 +51,13 @@ const WITH_LINES: Format = Format {
     version: 7,
     ..FORMAT
 };
+/// Version 8: runs and journal may have a horizon.
+const WITH_HORIZON: Format = Format {
+    version: 8,
+    ..FORMAT
+};
+/// Stands for a missing ledger or missing lines, as after a salvage.
+const NOT_DERIVED: u64 = u64::MAX;
 /// The format of stores and backups that wait for their
 /// [upgrade](crate::disk::engine::migrations::numbered_tenants).
 const FORMER: Format = Format {
@@ -98,6 +105,9 @@ pub(crate) struct Manifest {
     /// Whether readings may be [extended](headcount_model::GroupName::is_extended). It is set
     /// before the first one is written, and needs `lines_derived`.
     pub(crate) has_extended: bool,
+    /// Whether the store may have a horizon. Set before the first is written. Implies
+    /// `has_deletions`.
+    pub(crate) has_horizon: bool,
     pub(crate) partitioning: Partitioning,
     /// The last commit that the runs and the checkpoint contain; 0 for none.
     pub(crate) commit: u64,
@@ -122,6 +132,7 @@ impl Manifest {
             derived: None,
             lines_derived: None,
             has_extended: false,
+            has_horizon: false,
             partitioning,
             commit: 0,
             checkpoint: 0,
@@ -166,8 +177,9 @@ impl Manifest {
         if !self.is_dated && kind != GroupKind::Ids {
             self.derived = Some(0);
         }
+        self.has_horizon |= kind == GroupKind::Horizon;
         match kind {
-            GroupKind::Mark | GroupKind::Voids => {
+            GroupKind::Horizon | GroupKind::Mark | GroupKind::Voids => {
                 (self.is_dated, self.has_deletions) = (true, true)
             }
             GroupKind::ReadingIds | GroupKind::Readings => {
@@ -235,8 +247,11 @@ impl Manifest {
             Err(StoreError::Version { found, .. }) if found == WITH_LEDGER.version => {
                 file.read_small(&WITH_LEDGER, BYTES_MAX, Self::decode)
             }
-            Err(StoreError::Version { found, .. }) if found >= WITH_LINES.version => {
+            Err(StoreError::Version { found, .. }) if found == WITH_LINES.version => {
                 file.read_small(&WITH_LINES, BYTES_MAX, Self::decode)
+            }
+            Err(StoreError::Version { found, .. }) if found >= WITH_HORIZON.version => {
+                file.read_small(&WITH_HORIZON, BYTES_MAX, Self::decode)
             }
             read => read,
         }
@@ -258,6 +273,7 @@ impl Manifest {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let format = match (self.is_former, self.epochs) {
             (true, _) => FORMER,
+            (false, _) if self.has_horizon => WITH_HORIZON,
             (false, _) if self.derived.and(self.lines_derived).is_some() => WITH_LINES,
             (false, _) if self.derived.is_some() => WITH_LEDGER,
             (false, _) if self.has_deletions => WITH_DELETIONS,
@@ -278,11 +294,12 @@ impl Manifest {
         if self.epochs != 0 || self.is_dated {
             out.extend_from_slice(&self.epochs.to_le_bytes());
         }
-        if let Some(derived) = self.derived {
+        let not_derived = self.has_horizon.then_some(NOT_DERIVED);
+        if let Some(derived) = self.derived.or(not_derived) {
             out.push(self.has_deletions.into());
             out.extend_from_slice(&derived.to_le_bytes());
         }
-        if let Some(derived) = self.derived.and(self.lines_derived) {
+        if let Some(derived) = self.derived.and(self.lines_derived).or(not_derived) {
             out.extend_from_slice(&derived.to_le_bytes());
             out.push(self.has_extended.into());
         }
@@ -298,6 +315,7 @@ impl Manifest {
             WITH_DELETIONS,
             WITH_LEDGER,
             WITH_LINES,
+            WITH_HORIZON,
             FORMER,
         ]
         .into_iter();
@@ -310,6 +328,7 @@ impl Manifest {
             derived: None,
             lines_derived: None,
             has_extended: false,
+            has_horizon: version == WITH_HORIZON.version,
             partitioning: Partitioning::new(cursor.u16()?)?,
             commit: cursor.u64()?,
             checkpoint: cursor.u64()?,
@@ -329,8 +348,11 @@ impl Manifest {
         if version >= WITH_LEDGER.version {
             (manifest.has_deletions, manifest.derived) = (cursor.bool()?, Some(cursor.u64()?));
         }
-        if version == WITH_LINES.version {
+        if version >= WITH_LINES.version {
             (manifest.lines_derived, manifest.has_extended) = (Some(cursor.u64()?), cursor.bool()?);
+        }
+        for derived in [&mut manifest.derived, &mut manifest.lines_derived] {
+            derived.take_if(|commit| manifest.has_horizon && *commit == NOT_DERIVED);
         }
         (cursor.remaining() == 0).then_some(manifest)
     }
@@ -346,7 +368,7 @@ mod tests {
         #[test]
         fn manifests_survive_the_round_trip_and_damage_is_noticed(
             numbers: [u64; 4],
-            (is_former, is_dated, has_deletions) in any::<(bool, bool, bool)>(),
+            [is_former, is_dated, has_deletions, has_horizon] in any::<[bool; 4]>(),
             epochs in 0_u64..3,
             (derived, lines) in any::<(Option<u64>, Option<(u64, bool)>)>(),
             runs in prop::collection::vec((any::<u64>(), any::<u64>()), 0..5),
@@ -364,6 +386,7 @@ mod tests {
                 is_former, partitioning, commit, checkpoint, epochs, first_segment, next_number,
                 runs, is_dated: is_dated && !is_former,
                 has_deletions: has_deletions && is_dated && !is_former,
+                has_horizon: has_horizon && has_deletions && is_dated && !is_former,
                 derived: derived.filter(|_| is_dated && !is_former),
             };
             let mut bytes = manifest.encode();

@@ -55,7 +55,7 @@ impl OfTenant {
         hasher: &DefaultHashBuilder,
         buffer: &mut Vec<u8>,
     ) {
-        let Change { hash, after, .. } = change;
+        let (Change { hash, horizon, .. }, id) = (change, change.id());
         let is_new = change.before.versions.is_empty();
         if !is_new {
             self.forget_superseded(change, digest(hasher, *hash));
@@ -64,9 +64,9 @@ impl OfTenant {
         // Fast path: a new id with one version uses the same row as its record and its line.
         let is_own_line = with_lines && is_new && new.len() == 1;
         for version in new {
-            let row = ChunkRow::new(*hash, after.id(), version, buffer);
+            let row = ChunkRow::new(*hash, id, version, buffer);
             self.push_record(&row, hasher);
-            if is_own_line && !version.is_void() {
+            if is_own_line && !version.is_void() && row.time_ms >= horizon.ms() {
                 self.chunks.push_line(&row);
             }
         }

@@ -1,8 +1,8 @@
 //! Answers queries about readings, as of one commit.
 //!
-//! Invariant: an answer shows nothing of an erased tenant or of a later commit. Shapes (signed line
-//! counts per meter and dimension names) are merged before use, so a meter whose readings are all
-//! cancelled does not appear.
+//! Invariant: an answer shows nothing of an erased tenant or of a later commit, and no expired
+//! amount. Shapes (signed line counts per meter and dimension names) are merged before use, so a
+//! meter whose readings are all cancelled does not appear.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +13,6 @@ use super::rollups::{Plan, Planner, source_query};
 use super::scanner::Scanner;
 use super::work::{GivesUp, Stop, Work};
 use super::{aggregate, list, page};
-use crate::StoreError;
 use crate::disk::chunk::record::Record;
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::memtable::meters::Meters;
@@ -22,9 +21,10 @@ use crate::disk::run::Run;
 use crate::disk::run::row::SEPARATOR;
 use crate::disk::run::row_merge::{RowBuffer, RowMerge};
 use crate::disk::run::section::{Section, past, tenant_of};
+use crate::{CommittedState, StoreError};
 use headcount_model::{
-    BY_ID_BYTES_MAX, Decimal, ErasedTenants, ItemHash, METER_NAMES_MAX, MeterPage, MeterQuestion,
-    Metered, PageEnd, PageOf, TenantName, TenantSpan, names_in,
+    BY_ID_BYTES_MAX, Decimal, ErasedTenants, Horizon, ItemHash, METER_NAMES_MAX, MeterPage,
+    MeterQuestion, Metered, PageEnd, PageOf, TenantName, TenantSpan, Versions, names_in,
 };
 
 /// The most ids or filter values, and the most rows, of a [quick](Begun::finish_quickly) answer.
@@ -35,9 +35,10 @@ const QUICK_ROWS_MAX: u64 = 2_048;
 pub(crate) struct Begun {
     question: MeterQuestion,
     erased: Arc<ErasedTenants>,
+    horizon: Horizon,
     memory: Vec<Excerpt>,
     /// The last tenant up to which all excerpts are complete; `None` if none was truncated.
-    horizon: Option<TenantName>,
+    complete_to: Option<TenantName>,
     /// The memtables' part of the requested ids' records.
     records: BTreeMap<ItemHash, Record>,
     ids: u64,
@@ -47,18 +48,32 @@ pub(crate) struct Begun {
 }
 
 impl Begun {
-    /// `ids` is the number of ids of all readings.
-    pub(crate) fn new(question: MeterQuestion, erased: Arc<ErasedTenants>, ids: u64) -> Self {
+    pub(crate) fn new(question: MeterQuestion, committed: &CommittedState) -> Self {
         Self {
             question,
-            erased,
+            erased: Arc::clone(committed.erased()),
+            horizon: committed.horizon(),
             memory: Vec::new(),
-            horizon: None,
+            complete_to: None,
             records: BTreeMap::new(),
-            ids,
+            ids: committed.reading_ids(),
             threads: 0,
             rollups: None,
         }
+    }
+
+    /// The answer if there is nothing to read.
+    pub(crate) fn blank(&self) -> Metered {
+        Metered {
+            ids: self.ids,
+            horizon: self.horizon,
+            ..Metered::default()
+        }
+    }
+
+    fn reads_nothing(&self) -> bool {
+        self.question.begins_before(self.horizon)
+            || (self.question.tenant()).is_some_and(|tenant| self.erased.hides(tenant))
     }
 
     /// Whether it may need so much memory that it must run as a long scan.
@@ -71,7 +86,7 @@ impl Begun {
         match &self.question {
             MeterQuestion::Page(asked) | MeterQuestion::PageBetween(asked) => {
                 let (excerpt, last) = meters.excerpt_for(asked, &self.erased);
-                self.horizon = self.horizon.take().into_iter().chain(last).min();
+                self.complete_to = self.complete_to.take().into_iter().chain(last).min();
                 self.memory.push(excerpt);
             }
             MeterQuestion::Names(tenant) => self.memory.push(meters.excerpt_of(tenant)),
@@ -91,7 +106,10 @@ impl Begun {
     /// Completes the answer if that needs no disk and little time, as most reads of a spend do.
     /// Handing such a read to another thread would cost more than the read.
     pub(crate) fn finish_quickly(&self, runs: &[Arc<Run>]) -> Option<Metered> {
-        let tenant = (self.question.tenant()).filter(|tenant| !self.erased.hides(tenant))?;
+        if self.reads_nothing() {
+            return Some(self.blank());
+        }
+        let tenant = self.question.tenant()?;
         let work = Work::new(&|rows| rows > QUICK_ROWS_MAX);
         if let MeterQuestion::ById(_, hashes) = &self.question {
             let is_quick = hashes.len() <= QUICK_LOOKUPS_MAX
@@ -106,12 +124,11 @@ impl Begun {
         // Otherwise only the shapes on disk tell whether the tenant has the meter.
         let has_meter = asked.aggregate.value(&cells.buckets)? != Decimal::ZERO;
         has_meter.then(|| Metered {
-            ids: self.ids,
             page: MeterPage {
                 tenants: [(tenant.clone(), cells)].into(),
                 ..MeterPage::default()
             },
-            ..Metered::default()
+            ..self.blank()
         })
     }
 
@@ -129,11 +146,8 @@ impl Begun {
     }
 
     fn read(&self, runs: &[Arc<Run>], work: &Work<'_>) -> Result<Metered, Stop> {
-        let mut found = Metered {
-            ids: self.ids,
-            ..Metered::default()
-        };
-        if (self.question.tenant()).is_some_and(|tenant| self.erased.hides(tenant)) {
+        let mut found = self.blank();
+        if self.reads_nothing() {
             return Ok(found);
         }
         match &self.question {
@@ -145,9 +159,8 @@ impl Begun {
             }
             MeterQuestion::NamesIn(spans) => self.add_names(spans, runs, work, &mut found)?,
             MeterQuestion::Versions(tenant, hash) => {
-                found.versions = self
-                    .record(&mut RecordLookup::new(runs), tenant, *hash)?
-                    .versions;
+                let record = self.record(&mut RecordLookup::new(runs), tenant, *hash)?;
+                found.versions = self.set_expired_aside(*hash, &record, &mut found);
             }
             MeterQuestion::ById(tenant, hashes) => {
                 let (mut lookup, mut bytes) = (RecordLookup::new(runs), 0);
@@ -158,7 +171,9 @@ impl Begun {
                     );
                     bytes += record.bytes();
                     if !record.versions.is_empty() {
-                        found.by_id.insert(hash, fits.then_some(record.versions));
+                        let versions =
+                            fits.then(|| self.set_expired_aside(hash, &record, &mut found));
+                        found.by_id.insert(hash, versions);
                     }
                 }
             }
@@ -169,7 +184,7 @@ impl Begun {
 
     fn page(&self, asked: &PageOf, runs: &[Arc<Run>], work: &Work<'_>) -> Result<MeterPage, Stop> {
         let (tenants, query) = (self.tenants(asked, runs, work)?, Query::new(asked));
-        let end = self.horizon.clone().map(PageEnd::after);
+        let end = self.complete_to.clone().map(PageEnd::after);
         let source = source_query(asked);
         let source = source.as_ref().map(Query::new);
         let readers = || {
@@ -201,6 +216,15 @@ impl Begun {
             .get(&hash)
             .inspect(|recent| record.absorb(recent));
         Ok(record)
+    }
+
+    /// Adds a record's expired meters to the answer, and returns its other versions. A coordinator
+    /// of 0.6 would take a stub for a reading.
+    fn set_expired_aside(&self, hash: ItemHash, record: &Record, to: &mut Metered) -> Versions {
+        let (versions, expired) = record.versions.split_expired(self.horizon);
+        to.expired
+            .extend((!expired.is_empty()).then_some((hash, expired)));
+        versions
     }
 
     fn shape_rows(&self, meter: Option<&str>) -> Vec<RowBuffer> {
@@ -258,7 +282,7 @@ impl Begun {
             {
                 work.count(1)?;
                 if tenants.len() > tenants_max
-                    || self.horizon.as_ref().is_some_and(|last| tenant > *last)
+                    || self.complete_to.as_ref().is_some_and(|last| tenant > *last)
                 {
                     break;
                 }

@@ -8,7 +8,7 @@ use crate::StoreError;
 use crate::disk::chunk::record::{Change, Record};
 use crate::disk::memtable::Memtable;
 use crate::disk::run::block::number;
-use headcount_model::{GroupName, ItemHash, TenantName, Version};
+use headcount_model::{GroupName, Horizon, ItemHash, TenantName, Version, VersionParts};
 
 /// A version of an id.
 pub(crate) struct Fact<'g> {
@@ -23,6 +23,13 @@ pub(crate) struct Fact<'g> {
 impl Fact<'_> {
     pub(crate) fn version(&self) -> Version {
         Version::trusted(self.version)
+    }
+
+    /// Like [`Horizon::expires`], without an allocation.
+    #[inline]
+    pub(crate) fn has_expired(&self, horizon: Horizon) -> bool {
+        !horizon.is_none()
+            && VersionParts::of(self.version).is_some_and(|parts| parts.time_ms < horizon.ms())
     }
 }
 
@@ -44,19 +51,19 @@ impl FactsOfId<'_> {
         lookup.find(memtables, self.tenant, self.hash)
     }
 
-    fn change(self, record: &Record) -> bool {
-        (self.all.iter()).any(|fact| record.yields_to(&fact.version(), fact.id))
-    }
-
     /// The change that these facts make to the record `before`, if any.
-    pub(crate) fn applied_to(self, before: Record) -> Option<Change> {
-        let mut after = self.change(&before).then(|| before.clone())?;
-        (self.all.iter()).for_each(|fact| after.add(&fact.version(), fact.id));
+    pub(crate) fn applied_to(self, before: Record, horizon: Horizon) -> Option<Change> {
+        let is_change = |fact: &Fact<'_>| before.yields_to(&fact.version(), fact.id, horizon);
+        let mut after = self.all.iter().any(is_change).then(|| before.clone())?;
+        for fact in self.all {
+            after.accept(&fact.version(), fact.id, horizon);
+        }
         Some(Change {
             tenant: self.tenant.clone(),
             hash: self.hash,
             before,
             after,
+            horizon,
         })
     }
 }

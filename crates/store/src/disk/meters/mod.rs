@@ -3,7 +3,8 @@
 //!
 //! Invariant: summed over all memtables and runs, the signed lines and the shape counts match the
 //! records' list entries. Records, lines and shapes change in the same commit, and only records are
-//! exported from the store.
+//! exported from the store. Before the horizon, lines no longer follow their records, but the
+//! shapes still count them until a purge drops both (`expired_shapes`).
 //!
 //! | what | sorted by | content | combined by |
 //! |---|---|---|---|
@@ -24,6 +25,7 @@ mod aggregate;
 pub(crate) mod answer;
 pub(crate) mod chunk_writer;
 mod distinct;
+mod expired_shapes;
 pub(crate) mod facts;
 mod groups;
 mod list;

@@ -11,7 +11,7 @@ use crate::disk::chunk::{Kind, SortKey};
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::run::Run;
 use crate::{AllItems, StoreError};
-use headcount_model::{ItemHash, Order, TenantName};
+use headcount_model::{Horizon, ItemHash, Order, TenantName};
 
 /// The approximate size limit of one batch of records.
 const BYTES_AT_ONCE: usize = 1 << 20;
@@ -51,13 +51,15 @@ impl Records {
         }
     }
 
-    /// Converts the records to key groups, one per version.
-    pub(crate) fn into_groups(self) -> AllItems {
-        Box::new(self.flat_map(|records| match records {
+    /// Converts the records to key groups, one per version. Expired versions become stubs, so a
+    /// purge does not change the result.
+    pub(crate) fn into_groups(self, horizon: Horizon) -> AllItems {
+        Box::new(self.flat_map(move |records| match records {
             Ok(records) => {
-                let groups = records
-                    .iter()
-                    .map(|found| found.record.groups(&found.tenant, found.hash));
+                let groups = records.into_iter().map(|mut found| {
+                    found.record.expire(horizon);
+                    found.record.groups(&found.tenant, found.hash)
+                });
                 Vec::from_iter(groups.flatten().map(Ok))
             }
             Err(error) => vec![Err(error)],

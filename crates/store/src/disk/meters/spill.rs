@@ -16,7 +16,7 @@ use crate::disk::run::filters::RunFilter;
 use crate::disk::run::writer::RunWriter;
 use crate::disk::run::{self, Run};
 use crate::fs::vfs::Files;
-use headcount_model::ErasedTenants;
+use headcount_model::{ErasedTenants, Horizon};
 
 /// Number of runs at which the smallest are compacted into one.
 pub(crate) const RUNS_MAX: usize = 16;
@@ -82,6 +82,7 @@ impl Spill {
             runs: &self.runs,
             memory: &[self.memory.excerpt(erased)],
             erased,
+            purged_before: Horizon::NONE,
         };
         inputs.write(output)
     }

@@ -13,7 +13,7 @@ use crate::StoreError;
 use crate::disk::chunk::record::{Change, FirstVersion, Record, StagedChange};
 use crate::disk::memtable::meters::Meters;
 use crate::disk::run::block::number;
-use headcount_model::{GroupName, ItemHash, Miss, TenantName, Version, Versions};
+use headcount_model::{GroupName, Horizon, ItemHash, Miss, TenantName, Version, Versions};
 
 /// The fixed memory cost of a displaced record and its negative lines, on top of twice its text.
 const DISPLACED_BYTES: usize = 256;
@@ -38,6 +38,8 @@ fn digest_of(hasher: &DefaultHashBuilder, (tenant, hash): (&TenantName, ItemHash
 /// The result of staging readings.
 #[derive(Default)]
 pub(crate) struct Outcome<'f> {
+    /// The horizon that the readings are judged by.
+    pub(crate) horizon: Horizon,
     /// The readings that change a record, as the journal gets them.
     pub(crate) changing: Vec<(GroupName, ItemHash)>,
     /// The tenant of each reading that contradicts a known version.
@@ -56,28 +58,27 @@ impl<'f> Outcome<'f> {
     fn add(&mut self, facts: FactsOfId<'f>, record: &mut Record, is_journaled: bool) {
         for fact in facts.all {
             let version = fact.version();
-            let miss = record.versions.miss(&version);
+            let miss = record.versions.miss_at(&version, self.horizon);
             self.misses.extend(miss.map(|miss| (fact, miss)));
             self.corrections += u64::from(is_correction(&record.versions, &version, miss));
-            if record.versions.is_contradicted_by(&version) {
+            if record.versions.is_contradicted_at(&version, self.horizon) {
                 self.conflicts.push(facts.tenant);
             }
-            if record.yields_to(&version, fact.id) {
-                record.add(&version, fact.id);
-                // A version that loses brings only its id. Its own text may have been purged.
-                // An ingest writes no loser, and copies of the winners would have no memory limit.
-                let carrier = record
-                    .versions
-                    .unordered()
-                    .next()
-                    .filter(|_| is_journaled && !record.versions.has(&version));
-                let with_id =
-                    |kept| GroupName::of_reading(facts.tenant.tenant(), kept, Some(fact.id));
-                self.changing.push((
-                    carrier.map_or_else(|| fact.group.clone(), with_id),
-                    fact.hash,
-                ));
+            if !record.accept(&version, fact.id, self.horizon) {
+                continue;
             }
+            let tenant = facts.tenant.tenant();
+            // A version that loses brings only its id. Its own text may have been purged.
+            // An ingest writes no loser, and copies of the winners would have no memory limit.
+            let needs_carrier = is_journaled && !record.versions.has(&version);
+            let group = if self.horizon.expires(&version) {
+                GroupName::of_readings(tenant, &version.stub())
+            } else if needs_carrier && let Some(carrier) = record.unexpired(self.horizon) {
+                GroupName::of_reading(tenant, carrier, Some(fact.id))
+            } else {
+                fact.group.clone()
+            };
+            self.changing.push((group, fact.hash));
         }
     }
 }
@@ -90,16 +91,19 @@ impl StagedReadings {
         look_up: impl FnOnce() -> Result<Record, StoreError>,
         outcome: &mut Outcome<'f>,
     ) -> Result<(), StoreError> {
-        let FactsOfId { tenant, hash, all } = facts;
+        let (FactsOfId { tenant, hash, all }, horizon) = (facts, outcome.horizon);
         let digest = digest_of(&self.hasher, (tenant, hash));
         let is_id = |index: &usize| self.changes[*index].id() == (tenant, hash);
         if let Some(index) = self.indexes.find(digest, is_id) {
-            self.changes[*index].update(|record| outcome.add(facts, record, !self.has_overflowed));
+            self.changes[*index].update(horizon, |record| {
+                outcome.add(facts, record, !self.has_overflowed)
+            });
             return Ok(());
         }
         let (before, tenant) = (look_up()?, tenant.clone());
         let change = if let [only] = all
             && before.versions.is_empty()
+            && !only.has_expired(horizon)
         {
             outcome.changing.push((only.group.clone(), hash));
             StagedChange::First(FirstVersion {
@@ -121,6 +125,7 @@ impl StagedReadings {
                 hash,
                 before,
                 after,
+                horizon,
             }))
         };
         if !self.has_overflowed {

@@ -6,16 +6,18 @@
 use std::sync::Arc;
 
 use super::chunk_writer::ChunkWriter;
+use super::expired_shapes::{ExpiredLines, SHAPES_MAX};
 use super::merge::ChunkMerge;
 use super::records::{BLOCKS_AHEAD, union};
 use crate::StoreError;
-use crate::disk::chunk::{ChunkRow, Kind, SortKey};
+use crate::disk::chunk::{ChunkRow, Kind, NO_HASH, SortKey};
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::run::Run;
 use crate::disk::run::row_merge::RowMerge;
 use crate::disk::run::section::{Section, shape_count, tenant_of};
 use crate::disk::run::writer::RunWriter;
-use headcount_model::{ErasedTenants, Order};
+use crate::util::bytes::put_signed;
+use headcount_model::{ErasedTenants, Horizon, Order};
 
 /// The number of rows between two calls of `goes_on`.
 pub(crate) const ROWS_BETWEEN_CHECKS: usize = 1 << 14;
@@ -25,6 +27,9 @@ pub(crate) struct Inputs<'i> {
     pub(crate) runs: &'i [Arc<Run>],
     pub(crate) memory: &'i [Excerpt],
     pub(crate) erased: &'i ErasedTenants,
+    /// Earlier readings become stubs. Only for a merge of all runs with readings and no memtable:
+    /// dropping some of their lines would leave negative counts, which hide tenants from invoices.
+    pub(crate) purged_before: Horizon,
 }
 
 impl Inputs<'_> {
@@ -64,15 +69,28 @@ impl Inputs<'_> {
     ) -> Result<bool, StoreError> {
         let memory = Vec::from_iter(self.memory.iter().map(|excerpt| excerpt.shape_rows(None)));
         let mut shapes = RowMerge::from(&Section::Shapes.prefix(&[]), self.runs, &memory)?;
-        while let Some((key, value)) = shapes.row() {
-            if !(self.erased).contains(&String::from_utf8_lossy(tenant_of(key))) {
-                let count = shape_count(value).ok_or_else(|| shapes.bad_row())?;
-                *unmatched = unmatched.wrapping_add(count);
-                output.push_bytes(key, value)?;
+        let (mut expired, mut value) =
+            (ExpiredLines::new(self.runs, self.purged_before), Vec::new());
+        while shapes.row().is_some() {
+            let mut batch = Vec::new();
+            while let Some((key, value)) = shapes.row().filter(|_| batch.len() < SHAPES_MAX) {
+                if !(self.erased).contains(&String::from_utf8_lossy(tenant_of(key))) {
+                    let count = shape_count(value).ok_or_else(|| shapes.bad_row())?;
+                    batch.push((key.to_vec(), count));
+                }
+                shapes.advance()?;
+                if !count_row()? {
+                    return Ok(false);
+                }
             }
-            shapes.advance()?;
-            if !count_row()? {
+            if !expired.subtract_from(&mut batch, count_row)? {
                 return Ok(false);
+            }
+            for (key, count) in batch.into_iter().filter(|(_, count)| *count != 0) {
+                *unmatched = unmatched.wrapping_add(count);
+                value.clear();
+                put_signed(&mut value, count.into());
+                output.push_bytes(&key, &value)?;
             }
         }
         Ok(true)
@@ -88,16 +106,18 @@ impl Inputs<'_> {
         let runs = self.runs.iter().filter(|run| run.has_chunks);
         let mut merge = ChunkMerge::new(kind, runs, self.memory, BLOCKS_AHEAD);
         let (mut writer, mut buffer) = (ChunkWriter::new(output, kind), Vec::new());
-        let mut last = None;
+        let (mut last, start_ms) = (None, self.purged_before.ms());
         while let Some(tenant) = merge.tenant_after(last.as_ref())? {
             let tenant = &*last.insert(tenant);
             if self.erased.hides(tenant) {
                 continue;
             }
-            merge.seek(tenant, SortKey::MIN, Order::Asc)?;
+            merge.seek(tenant, SortKey::of(kind, start_ms, NO_HASH), Order::Asc)?;
             while let Some((key, rows)) = merge.next()? {
-                if kind == Kind::Record && rows.iter().len() > 1 {
-                    let record = union(rows);
+                let has_expired = || start_ms > 0 && rows.iter().any(|row| row.time_ms < start_ms);
+                if kind == Kind::Record && (rows.iter().len() > 1 || has_expired()) {
+                    let mut record = union(rows);
+                    record.expire(self.purged_before);
                     for version in record.versions.unordered() {
                         let row = ChunkRow::new(key.hash, record.id(), version, &mut buffer);
                         writer.push(tenant, &row)?;

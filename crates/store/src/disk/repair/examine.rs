@@ -316,6 +316,9 @@ fn describe_lost(run: &Run, number: u64) -> String {
             return format!("it had {keys} items or ids of readings");
         }
         [Some(GroupKind::Voids), _] => return format!("it had {keys} keys, voids among them"),
+        [Some(GroupKind::Horizon), _] => {
+            return format!("it had {keys} keys, the horizon of an expiry among them");
+        }
         [Some(GroupKind::Mark), _] => return format!("it had {keys} keys, erasures among them"),
     };
     let name = |block| group(block).map(|group| group.tenant().as_str());

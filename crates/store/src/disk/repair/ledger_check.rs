@@ -84,7 +84,7 @@ pub fn is_ledger_right(reader: &DiskReader) -> Result<bool, StoreError> {
         return Ok(true);
     }
     let mut recent = Ledger::default();
-    let (version, views, meters, erased) = {
+    let (version, views, meters, erased, horizon) = {
         let (committed, version) = (shared.committed.read(), shared.version());
         version
             .memtables()
@@ -94,7 +94,13 @@ pub fn is_ledger_right(reader: &DiskReader) -> Result<bool, StoreError> {
             .memtables()
             .map(|memtable| memtable.read().meters.excerpt(committed.erased()));
         let meters = Vec::from_iter(meters);
-        (version, views, meters, Arc::clone(committed.erased()))
+        (
+            version,
+            views,
+            meters,
+            Arc::clone(committed.erased()),
+            committed.horizon(),
+        )
     };
     let seeds = (random(), random());
     let [mut derived, mut stored] = [Digest { seeds, sum: 0 }; 2];
@@ -125,5 +131,5 @@ pub fn is_ledger_right(reader: &DiskReader) -> Result<bool, StoreError> {
     }
     let lacks_lines = shared.manifest.lock().lines_derived.is_none();
     Ok(derived.sum == stored.sum
-        && (lacks_lines || are_meters_right(&version.runs, meters, &erased)?))
+        && (lacks_lines || are_meters_right(&version.runs, meters, &erased, horizon)?))
 }

@@ -1,5 +1,6 @@
-//! Checks the data derived from readings: lines (signed entries by time) and shapes (meter and
-//! dimension names) against the records by id, and summaries against the lines that they sum.
+//! Checks the data derived from readings: lines (signed entries by time) from the horizon on
+//! against the records by id, and shapes (meter and dimension names) and summaries against all
+//! lines.
 //!
 //! Invariant: both sides of a comparison are sums of a random hash of each row, so they need no
 //! memory, and do not depend on how rows are divided among runs.
@@ -15,8 +16,8 @@ use crate::disk::meters::merge::ChunkMerge;
 use crate::disk::meters::records::{BLOCKS_AHEAD, Records};
 use crate::disk::run::Run;
 use crate::disk::run::row_merge::RowMerge;
-use crate::disk::run::section::{Section, shape_count, shape_key, tenant_of};
-use headcount_model::{ErasedTenants, Order};
+use crate::disk::run::section::{Section, shape_count, shape_keys, tenant_of};
+use headcount_model::{ErasedTenants, Horizon, Order};
 
 /// A checksum that is 0 if everything added was also subtracted.
 #[derive(Default)]
@@ -37,20 +38,18 @@ pub(super) fn are_meters_right(
     runs: &[Arc<Run>],
     memory: Vec<Excerpt>,
     erased: &ErasedTenants,
+    horizon: Horizon,
 ) -> Result<bool, StoreError> {
     let mut balance = Balance::default();
     take_off_shapes(runs, &memory, erased, &mut balance)?;
-    take_off_lines(runs, &memory, erased, &mut balance)?;
+    take_off_lines(runs, &memory, erased, horizon, &mut balance)?;
     for records in Records::new(runs.to_vec(), memory) {
         for found in records?
             .iter()
             .filter(|record| !erased.hides(&record.tenant))
         {
-            for entry in found.record.versions.entries() {
-                for meter in entry.meters() {
-                    let names = entry.parts().names;
-                    balance.add(&shape_key(found.tenant.as_str(), meter, names)[..], 1);
-                }
+            let entries = found.record.versions.entries();
+            for entry in entries.filter(|entry| !horizon.expires(entry)) {
                 balance.add((&found.tenant, found.hash, found.record.id(), entry), 1);
             }
         }
@@ -81,10 +80,12 @@ fn take_off_shapes(
     Ok(())
 }
 
+/// Also adds the shapes of the lines.
 fn take_off_lines(
     runs: &[Arc<Run>],
     memory: &[Excerpt],
     erased: &ErasedTenants,
+    horizon: Horizon,
     balance: &mut Balance,
 ) -> Result<(), StoreError> {
     let (mut merge, mut last) = (
@@ -95,8 +96,13 @@ fn take_off_lines(
         merge.seek(&tenant, SortKey::MIN, Order::Asc)?;
         while let Some((_, lines)) = merge.next()?.filter(|_| !erased.hides(&tenant)) {
             for line in lines.iter() {
-                let what = (&tenant, line.hash, line.id, line.version());
-                balance.add(what, line.count.wrapping_neg());
+                for key in shape_keys(tenant.as_str(), line.shape) {
+                    balance.add(&key[..], line.count);
+                }
+                if line.time_ms >= horizon.ms() {
+                    let what = (&tenant, line.hash, line.id, line.version());
+                    balance.add(what, line.count.wrapping_neg());
+                }
             }
         }
         last = Some(tenant);

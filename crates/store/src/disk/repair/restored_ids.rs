@@ -38,7 +38,8 @@ impl Unfinished<'_> {
         let mut erased = ErasedTenants::clone(self.committed.erased());
         erased.extend(self.journaled.keys().filter_map(GroupName::erased));
         let mut in_runs = MergeIter::new(self.runs.iter().cloned().map(Source::run).collect())?;
-        let readings = Records::new(self.runs.clone(), Vec::new()).into_groups();
+        let readings =
+            Records::new(self.runs.clone(), Vec::new()).into_groups(self.committed.horizon());
         let (journaled, mut needed) = (self.journaled, NeededIds::default());
         let mut need = |group: &GroupName, hashes: &[ItemHash]| {
             // A compaction may have dropped the ids of hidden keys.

@@ -51,6 +51,8 @@ pub struct Salvaged {
     pub is_loss_mixed: bool,
     /// Whether the store has ever had a void or a mark. A loss may then bring items back.
     pub has_taken_back: bool,
+    /// Whether the store has had a horizon. If that is lost, expired periods read as 0.
+    pub has_horizon: bool,
     /// Whether damaged blocks may have had readings, corrections or their voids.
     pub may_lack_readings: bool,
     /// The number of lost items that were restored from their other keys.
@@ -166,7 +168,7 @@ fn salvage_runs(
     // Totals and lines are not copied: with some of them lost, the remaining signed rows would
     // revive or negate amounts. Recovery rebuilds them from what is left.
     (manifest.derived, manifest.lines_derived) = (None, None);
-    let has_taken_back = manifest.has_deletions;
+    let (has_taken_back, has_horizon) = (manifest.has_deletions, manifest.has_horizon);
     manifest.runs = copies
         .runs
         .iter()
@@ -178,6 +180,7 @@ fn salvage_runs(
         sightings_lost: loss.sightings,
         is_loss_mixed: loss.is_mixed,
         has_taken_back,
+        has_horizon,
         may_lack_readings,
         items_restored,
         reading_ids_restored,

@@ -8,7 +8,9 @@ use super::Run;
 use super::counts::{LAST_HASH, LoadedBlock, TenantsIter};
 use crate::StoreError;
 use crate::state::key_totals::KeyTotals;
-use headcount_model::{ErasedTenants, GroupKind, GroupName, ItemHash, Partitioning, TenantName};
+use headcount_model::{
+    ErasedTenants, GroupKind, GroupName, Horizon, ItemHash, Partitioning, TenantName,
+};
 
 impl Run {
     /// The run's key counts by kind.
@@ -34,7 +36,7 @@ impl Run {
         let mut hidden = KeyTotals::default();
         for &kind in GroupKind::ALL
             .iter()
-            .filter(|kind| **kind != GroupKind::Mark)
+            .filter(|kind| **kind > GroupKind::Mark)
         {
             // Tenants ascend, so the next one is often in the same block.
             let mut loaded = LoadedBlock::default();
@@ -61,14 +63,27 @@ impl Run {
 
 /// The tenants whose marks (erasure tombstones) are in `runs`.
 pub(crate) fn marked(runs: &[Arc<Run>]) -> Result<ErasedTenants, StoreError> {
-    let has_marks = |run: &&Arc<Run>| run.first_kind() == GroupKind::Mark;
+    let has_marks = |run: &&Arc<Run>| run.first_kind() <= GroupKind::Mark;
     let runs = Vec::from_iter(runs.iter().filter(has_marks).cloned());
-    let mut groups = TenantsIter::new(Vec::new(), &runs, Partitioning::SINGLE, |_| false)?;
+    let is_horizon = |name: &str| GroupKind::try_of(name) == Some(GroupKind::Horizon);
+    let mut groups = TenantsIter::new(Vec::new(), &runs, Partitioning::SINGLE, is_horizon)?;
     let mut erased = ErasedTenants::default();
     while let Some(tenant) = groups.next()?.and_then(|(group, _)| group.erased()) {
         erased.insert(tenant);
     }
     Ok(erased)
+}
+
+/// The greatest horizon in `runs`.
+pub(crate) fn horizon(runs: &[Arc<Run>]) -> Result<Horizon, StoreError> {
+    let has_horizon = |run: &&Arc<Run>| run.first_kind() == GroupKind::Horizon;
+    let runs = Vec::from_iter(runs.iter().filter(has_horizon).cloned());
+    let mut groups = TenantsIter::new(Vec::new(), &runs, Partitioning::SINGLE, |_| false)?;
+    let mut greatest = Horizon::NONE;
+    while let Some(next) = groups.next()?.and_then(|(group, _)| group.horizon()) {
+        greatest = next;
+    }
+    Ok(greatest)
 }
 
 /// The counts by kind of the keys in `runs` that `erased` hides.

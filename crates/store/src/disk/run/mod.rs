@@ -404,7 +404,9 @@ impl Drop for Run {
 fn sightings_min(index: &Index) -> u64 {
     let last_before = |kind| index.last_before(|name| GroupKind::try_of(name) < Some(kind));
     let start = match first_kind(index) {
-        GroupKind::Mark | GroupKind::Voids => index.before(last_before(GroupKind::Sightings) + 1),
+        GroupKind::Horizon | GroupKind::Mark | GroupKind::Voids => {
+            index.before(last_before(GroupKind::Sightings) + 1)
+        }
         GroupKind::Sightings | GroupKind::ReadingIds | GroupKind::Readings | GroupKind::Ids => 0,
     };
     index

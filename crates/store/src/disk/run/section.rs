@@ -16,6 +16,7 @@
 
 use super::row::{SEPARATOR, split};
 use crate::util::bytes::{Cursor, put_signed};
+use headcount_model::names_in;
 
 /// See the module documentation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -73,6 +74,12 @@ pub(crate) fn shape_key(tenant: &str, meter: &str, names: &str) -> Vec<u8> {
     let mut key = Section::Shapes.prefix(&[tenant, meter]);
     key.extend_from_slice(names.as_bytes());
     key
+}
+
+/// The keys of the shape rows that count a line whose shape is `meters/names`.
+pub(crate) fn shape_keys(tenant: &str, shape: &str) -> impl Iterator<Item = Vec<u8>> {
+    let (meters, names) = shape.split_once('/').unwrap_or_default();
+    names_in(meters).map(move |meter| shape_key(tenant, meter, names))
 }
 
 /// Decodes the value of a shape.

@@ -56,7 +56,13 @@ fn a_second_compaction_of_the_same_runs_panics() {
     let store = sample(&SimFiles::new()).expect("made");
     let runs = store.shared.version().runs.clone();
     for _ in 0..2 {
-        compaction::rewrite(&store.shared, &runs, &ErasedTenants::default()).expect("compacted");
+        compaction::rewrite(
+            &store.shared,
+            &runs,
+            &ErasedTenants::default(),
+            Default::default(),
+        )
+        .expect("compacted");
     }
 }
 

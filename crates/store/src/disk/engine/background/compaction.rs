@@ -31,7 +31,7 @@ use crate::disk::run::row_merge::RowMerge;
 use crate::disk::run::section::{is_of_readings, tenant_of};
 use crate::disk::run::writer::RunWriter;
 use crate::disk::run::{self, Run, kinds};
-use headcount_model::{ErasedTenants, GroupName};
+use headcount_model::{ErasedTenants, GroupName, Horizon};
 
 /// Number of runs of one tier that are compacted into one.
 pub(crate) const FANOUT: u64 = 4;
@@ -140,17 +140,21 @@ pub(super) fn merge(
     Merge::new(shared, &inputs, tier, None)?.run(busy)
 }
 
-/// Compacts runs for a purge, and also drops the erasure marks of `reopened`.
+/// Compacts runs for a purge, and also drops the erasure marks of `reopened`. For `purged_before`,
+/// see [`Inputs`].
 pub(crate) fn rewrite(
     shared: &Shared,
     inputs: &[Arc<Run>],
     reopened: &ErasedTenants,
+    purged_before: Horizon,
 ) -> Result<(), StoreError> {
     let tier = tier(
         inputs.iter().map(|run| run.weight()).sum(),
         tier_keys(shared),
     );
-    Merge::new(shared, inputs, tier, Some(reopened))?.run(&mut Vec::new())
+    let mut merge = Merge::new(shared, inputs, tier, Some(reopened))?;
+    merge.purged_before = purged_before;
+    merge.run(&mut Vec::new())
 }
 
 /// One compaction.
@@ -164,6 +168,7 @@ struct Merge<'m> {
     reopened: Option<&'m ErasedTenants>,
     /// The number of mark keys of `reopened` dropped so far.
     marks: u64,
+    purged_before: Horizon,
 }
 
 impl<'m> Merge<'m> {
@@ -181,6 +186,7 @@ impl<'m> Merge<'m> {
             erased,
             reopened,
             marks: 0,
+            purged_before: Horizon::NONE,
         })
     }
 
@@ -268,6 +274,7 @@ impl<'m> Merge<'m> {
             runs: inputs,
             memory: &[],
             erased: &self.erased,
+            purged_before: self.purged_before,
         };
         let is_whole = readings.write_while(&mut output, || {
             self.note_progress(ROWS_BETWEEN_CHECKS);

@@ -16,6 +16,7 @@ use crate::disk::meters::write::Inputs;
 use crate::disk::run::Run;
 use crate::disk::run::writer::RunWriter;
 use crate::{KEY_BYTES, StoreError};
+use headcount_model::Horizon;
 
 /// Maximum number of runs. With more, a flush waits for compactions, and commits wait for the
 /// flush.
@@ -240,6 +241,7 @@ fn write_run(shared: &Shared, flush: &Flush, number: u64) -> Result<Option<Run>,
         runs: &[],
         memory: &[meters],
         erased,
+        purged_before: Horizon::NONE,
     };
     readings.write(&mut writer)?;
     writer.finish().map(Some)

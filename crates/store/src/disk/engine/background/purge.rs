@@ -8,7 +8,8 @@
 //! forgets the request; rewritten runs stay purged.
 //!
 //! A purge of readings ends by merging all runs that have readings. A replaced version and its
-//! successor may be in any two of them, and a merge drops the version only when it sees both.
+//! successor may be in any two of them, and a merge drops the version only when it sees both. Only
+//! this merge turns expired readings into stubs.
 //!
 //! The runs of an open ingest may have keys from before the mark, so a purge waits for its end.
 //! Conversely, a new ingest waits for a reopening to end, or it would drop only some keys of that
@@ -25,7 +26,7 @@ use crate::StoreError;
 use crate::disk::engine::shared::purge_state::ReadingsPurge;
 use crate::disk::engine::shared::{Background, Shared};
 use crate::disk::run::{Run, kinds};
-use headcount_model::ErasedTenants;
+use headcount_model::{ErasedTenants, Horizon};
 
 /// How long a store waits for its turn to merge readings, before it looks for other jobs.
 const TURN_WAIT_MAX: Duration = Duration::from_millis(100);
@@ -95,9 +96,11 @@ static MERGING: Mutex<()> = Mutex::new(());
 /// takes the reserves, so that posts continue.
 fn merge_readings(shared: &Shared, due: ReadingsPurge) -> Result<(), StoreError> {
     let mut runs = shared.version().runs.clone();
+    // No line before this horizon is in a memtable, or will be in a later run.
+    let horizon = kinds::horizon(&runs)?;
     runs.retain(|run| run.has_chunks);
     // A single run has no replaced versions, because a flush merges too.
-    if runs.len() > 1 {
+    if runs.len() > 1 || !(runs.is_empty() || horizon.is_none()) {
         // A reading is read three times: as a key, a record and a line.
         let (keys, readings) = (
             runs.iter().map(|run| run.keys),
@@ -112,7 +115,7 @@ fn merge_readings(shared: &Shared, due: ReadingsPurge) -> Result<(), StoreError>
         }
         let bytes = runs.iter().map(|run| run.disk_bytes()).sum();
         shared.beside_reserves(bytes, || {
-            compaction::rewrite(shared, &runs, &ErasedTenants::default())
+            compaction::rewrite(shared, &runs, &ErasedTenants::default(), horizon)
         })?;
         if shared
             .version()
@@ -141,6 +144,8 @@ fn rewrite(
     steps: &[Cost],
     reopened: &ErasedTenants,
 ) -> Result<bool, StoreError> {
-    shared.in_purge_space(steps, || compaction::rewrite(shared, runs, reopened))?;
+    shared.in_purge_space(steps, || {
+        compaction::rewrite(shared, runs, reopened, Horizon::NONE)
+    })?;
     Ok(true)
 }

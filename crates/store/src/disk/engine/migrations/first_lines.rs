@@ -182,6 +182,7 @@ fn derive_lines(config: &SpillConfig<'_>, store: &Recovered) -> Result<(Spill, b
                 hash: found.hash,
                 before: Record::default(),
                 after: found.record,
+                horizon: store.committed.horizon(),
             });
         }
         spill.flush_if_full(config)?;

@@ -36,9 +36,9 @@ use crate::{
     StoreStats, StoredPosition, TenantCounts, TenantNumber,
 };
 use headcount_model::{
-    GroupName, Growth, ItemHash, ItemHashes, KeptGeneration, Measure, MeterQuestion, Metered,
-    PartitionCounts, Partitioning, PurgeProgress, Shape, TenantItems, TenantName, TenantRange,
-    Usage,
+    GroupName, Growth, Horizon, ItemHash, ItemHashes, KeptGeneration, Measure, MeterQuestion,
+    Metered, PartitionCounts, Partitioning, PurgeProgress, Shape, TenantItems, TenantName,
+    TenantRange, Usage,
 };
 
 /// A reader of a [`DiskStore`](crate::disk::DiskStore).
@@ -83,6 +83,15 @@ impl DiskReader {
         Ok(Self {
             shared: Arc::new(shared),
         })
+    }
+
+    /// The readings of a [snapshot](StoreReader::snapshot), if the horizon were at least `horizon`.
+    /// They may include erased tenants.
+    #[must_use]
+    pub fn readings_at(&self, horizon: Horizon) -> crate::AllItems {
+        let committed = self.shared.committed.read();
+        let records = self.shared.version().records(committed.erased());
+        records.into_groups(horizon.max(committed.horizon()))
     }
 
     /// Whether the store has ever had a void or a mark. Until then its keys only grow.
@@ -206,13 +215,12 @@ impl StoreReader for DiskReader {
         may_continue: MayContinue,
     ) -> PendingRead<Scan<Metered>> {
         let (shared, version) = (Arc::clone(&self.shared), self.shared.version());
-        match committed.reading_ids() {
-            0 => return PendingRead::Known(Scan::Done(Metered::default())),
-            _ if shared.lacks_lines => return self.lacks_ledger(),
-            _ => {}
+        let mut begun = Begun::new(question.clone(), committed);
+        if committed.reading_ids() == 0 {
+            return PendingRead::Known(Scan::Done(begun.blank()));
+        } else if shared.lacks_lines {
+            return self.lacks_ledger();
         }
-        let erased = Arc::clone(committed.erased());
-        let mut begun = Begun::new(question.clone(), erased, committed.reading_ids());
         begun.rollups = Some(Arc::clone(&shared.rollups));
         for memtable in version.memtables() {
             begun.add(&memtable.read().meters);
@@ -256,7 +264,7 @@ impl StoreReader for DiskReader {
             shared: Arc::clone(&shared),
         };
         let failing = Arc::clone(&shared);
-        let readings = records.into_groups();
+        let readings = records.into_groups(committed.horizon());
         let readings =
             readings.map(move |read| read.inspect_err(|error| failing.fail(error.clone())));
         let counts = move || {

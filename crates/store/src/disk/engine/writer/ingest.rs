@@ -18,7 +18,7 @@ use crate::disk::run::{Run, kinds};
 use crate::disk::sorter::Sorter;
 use crate::state::checkpoint::Image;
 use crate::{CommittedState, Key, StoreError};
-use headcount_model::{ErasedTenants, GroupKind, GroupName, ItemHash, Position};
+use headcount_model::{GroupKind, GroupName, ItemHash, Position};
 
 impl DiskStore {
     /// Starts an ingest, and ends any other.
@@ -220,7 +220,7 @@ impl DiskStore {
                 committed.add_ingested(group, hashes.len() as u64);
             }
         }
-        self.write_rows(ingest, run, number, committed.erased())
+        self.write_rows(ingest, run, number, committed)
     }
 
     /// Appends the rows of an ingest to the run `number`, which exists already if keys were
@@ -230,9 +230,9 @@ impl DiskStore {
         ingest: &mut IngestKeys,
         run: Option<RunWriter>,
         number: u64,
-        erased: &ErasedTenants,
+        committed: &CommittedState,
     ) -> Result<Option<Run>, StoreError> {
-        let readings = std::mem::take(&mut ingest.readings).changes(&self.shared, erased)?;
+        let readings = std::mem::take(&mut ingest.readings).changes(&self.shared, committed)?;
         let mut run = match run {
             Some(run) => run,
             None if readings.is_empty() => return Ok(None),
@@ -240,7 +240,7 @@ impl DiskStore {
         };
         let facts = Facts {
             sources: &|| ingest.sources(),
-            erased,
+            erased: committed.erased(),
             progress: &|_| {},
         };
         let mut sorter = Sorter::new(

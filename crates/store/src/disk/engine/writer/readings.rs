@@ -12,7 +12,7 @@ use crate::disk::meters::facts::Facts;
 use crate::disk::meters::lookup::RecordLookup;
 use crate::disk::meters::staged::Outcome;
 use crate::{Key, StoreError};
-use headcount_model::{GroupName, TenantItems, TenantName};
+use headcount_model::{GroupName, Miss, TenantItems, TenantName};
 use headcount_telemetry as telemetry;
 
 impl DiskStore {
@@ -28,6 +28,7 @@ impl DiskStore {
             kept.flat_map(|group| group.hashes.iter().map(|hash| (&group.tenant, *hash))),
         );
         let (version, mut outcome) = (self.shared.version(), Outcome::default());
+        outcome.horizon = (self.staged.horizon()).max(self.shared.committed.read().horizon());
         let mut lookup = RecordLookup::new(&version.runs);
         self.staged_readings.reserve(groups.len());
         version.with_memtables(|memtables| {
@@ -59,6 +60,13 @@ impl DiskStore {
         }
         let misses = outcome.misses.iter();
         self.misses = (misses.map(|(fact, miss)| (fact.group.clone(), fact.hash, *miss))).collect();
+        let expired = self
+            .misses
+            .iter()
+            .filter(|(.., miss)| *miss == Miss::Expired);
+        if let count @ 1.. = expired.count() {
+            telemetry::count(telemetry::READINGS_EXPIRED, count as u64);
+        }
         self.corrections += outcome.corrections;
         self.shared.note_conflicts(&outcome.conflicts);
         Ok(changes)

@@ -23,8 +23,8 @@ use crate::disk::tests::salvage::salvage;
 use crate::fs::vfs::Files;
 use crate::memory::MemoryStore;
 use headcount_model::{
-    Aggregate, Decimal, Digest, DistinctOf, Entry, EntryHasher, ListOf, MeterQuestion, Metered,
-    Order, PageOf, Period, TenantSpan, Version,
+    Aggregate, Decimal, Digest, DistinctOf, Entry, EntryHasher, Horizon, ListOf, MeterQuestion,
+    Metered, Order, PageOf, Period, TenantSpan, Version,
 };
 
 const QUARTER_MS: u64 = 900_000;
@@ -132,6 +132,8 @@ fn filter(turn: usize) -> BTreeMap<String, BTreeSet<String>> {
 struct Known {
     ids: BTreeMap<(usize, u32), BTreeSet<Option<Reading>>>,
     erased: BTreeSet<usize>,
+    /// The model never expires anything. It only is not asked about earlier times.
+    horizon: Horizon,
 }
 
 /// By tenant and group, the value of each bucket and the total. A tenant's own row has no group.
@@ -159,6 +161,18 @@ impl Known {
         }
         store.commit().expect("committed");
         self.add(posts);
+    }
+
+    fn expire(&mut self, store: &mut impl Store, before_ms: u64) {
+        let keys = TenantItems::horizon(Horizon::at_ms(before_ms), Partitioning::SINGLE);
+        store
+            .insert_all(Partition(0), &[keys], None)
+            .expect("inserted");
+        self.horizon = self.horizon.max(Horizon::at_ms(before_ms));
+    }
+
+    fn boundaries_ms(&self, turn: usize) -> [u64; 3] {
+        BOUNDARIES_MS[turn % 3].map(|time_ms| time_ms.max(self.horizon.ms()))
     }
 
     /// What counts in a meter: tenant, id, reading and value.
@@ -292,7 +306,7 @@ impl Known {
 
     fn check_lists(&self, stores: &[impl StoreReader], turn: usize) {
         for (at, turn) in (0..TENANTS.len()).zip(turn..) {
-            let [from, _, to] = BOUNDARIES_MS[turn / 2 % 3];
+            let [from, _, to] = self.boundaries_ms(turn / 2);
             let meters = [&[][..], &[], &["a"], &["ab", "b"]][turn / 3 % 4];
             let mut asked = ListOf {
                 tenant: tenant(at),
@@ -318,16 +332,31 @@ impl Known {
 
     /// The second read builds or uses the rollups that the first read lacked.
     fn check_twice(&self, stores: &[impl StoreReader], asked: &PageOf) {
-        let expected = self.table(asked);
+        let counting = self.counting(&asked.meter).into_iter();
+        let unexpired = counting.filter(|(_, _, reading, _)| reading.time_ms >= self.horizon.ms());
+        let tenants = BTreeSet::from_iter(unexpired.map(|(at, ..)| tenant(at)));
+        let nothing = vec![asked.aggregate.value(&[]); 3];
+        // Until a purge, a tenant whose readings have all expired may be listed without amounts.
+        let certain = |mut table: Table| {
+            table.retain(|(tenant, _), values| {
+                self.horizon.is_none() || tenants.contains(tenant) || *values != nothing
+            });
+            table
+        };
+        let expected = certain(self.table(asked));
         for read in 1..=2 {
-            assert_eq!(pages(stores, asked.clone()), expected, "{read}: {asked:?}");
+            assert_eq!(
+                certain(pages(stores, asked.clone())),
+                expected,
+                "{read}: {asked:?}"
+            );
         }
     }
 
     /// Reads what rollups can answer. The period changes rarely, so that cached rollups meet later
     /// commits, compactions and purges.
     fn check_rollups(&self, stores: &[impl StoreReader], turn: usize) {
-        let [from, _, to] = BOUNDARIES_MS[turn / 4 % 3];
+        let [from, _, to] = self.boundaries_ms(turn / 4);
         let grouped = PageOf {
             meter: ["a", "a", "ab"][turn % 3].to_owned(),
             aggregate: [Aggregate::Sum, Aggregate::Count][turn % 2],
@@ -371,7 +400,7 @@ impl Known {
     fn check(&self, stores: &[impl StoreReader], turn: usize) {
         let names = |text: &str| Vec::from_iter(text.split_terminator(',').map(str::to_owned));
         for (at, aggregate) in (turn..).zip(Aggregate::ALL) {
-            let boundaries = BOUNDARIES_MS[(at + turn / 4) % 3];
+            let boundaries = self.boundaries_ms(at + turn / 4);
             let asked = PageOf {
                 tenants: vec![
                     TenantSpan::One(tenant(0)),
@@ -394,21 +423,45 @@ impl Known {
         }
         self.check_rollups(stores, turn);
         self.check_lists(stores, turn);
-        for (at, id, reading, _) in self.counting("a").into_iter().step_by(17) {
-            let found = ask(stores, &MeterQuestion::Versions(tenant(at), hash(id))).versions;
-            let counts = found.counting().find(|(meter, _)| *meter == "a");
+        self.check_lookups(stores);
+        self.check_names(stores, self.horizon.is_none());
+        if let Some(from_ms) = self.horizon.ms().checked_sub(1) {
+            let refused = ask(stores, &total_between(from_ms, 9 * QUARTER_MS).into());
             assert_eq!(
-                counts.map(|counting| counting.1.clone()),
-                Some(version(Some(reading)))
+                (refused.horizon, refused.page.tenants.len()),
+                (self.horizon, 0)
             );
         }
+    }
+
+    fn check_lookups(&self, stores: &[impl StoreReader]) {
+        for (at, id, reading, _) in self.counting("a").into_iter().step_by(17) {
+            let found = ask(stores, &MeterQuestion::Versions(tenant(at), hash(id)));
+            let counts = found.versions.counting().find(|(meter, _)| *meter == "a");
+            let (counts, posted) = (counts.map(|counting| counting.1), version(Some(reading)));
+            let only_a = |version: &Version| version.only_in(|meter| meter == "a");
+            if reading.time_ms < self.horizon.ms() {
+                assert_eq!(
+                    (counts, found.expired[&hash(id)]["a"]),
+                    (None, reading.revision.0)
+                );
+            } else if found.expired.is_empty() {
+                assert_eq!(counts, Some(&posted));
+            } else {
+                assert_eq!(counts.and_then(only_a), only_a(&posted));
+            }
+        }
+    }
+
+    /// Until a purge, the names of expired readings may be listed too.
+    fn check_names(&self, stores: &[impl StoreReader], is_purged: bool) {
         for at in 0..TENANTS.len() {
             let mut names = BTreeMap::<_, BTreeSet<_>>::new();
             for meter in ["a", "ab", "b"] {
                 for (_, _, reading, _) in self
                     .counting(meter)
                     .into_iter()
-                    .filter(|counting| counting.0 == at)
+                    .filter(|counting| counting.0 == at && counting.2.time_ms >= self.horizon.ms())
                 {
                     let own = reading
                         .dimensions
@@ -417,7 +470,13 @@ impl Known {
                     names.entry(meter.to_owned()).or_default().extend(own);
                 }
             }
-            assert_eq!(ask(stores, &MeterQuestion::Names(tenant(at))).names, names);
+            let found = ask(stores, &MeterQuestion::Names(tenant(at))).names;
+            assert!(
+                names
+                    .iter()
+                    .all(|(meter, own)| own.is_subset(&found[meter]))
+            );
+            assert!(found == names || !is_purged, "{found:?}, {names:?}");
         }
     }
 
@@ -549,6 +608,12 @@ enum Step {
     Erase(usize),
     Reopen(usize),
     Purge,
+    /// A horizon arrives between these posts: in one commit, or at another replica.
+    Expire {
+        before_ms: u64,
+        posts: Vec<Post>,
+        is_elsewhere: bool,
+    },
     Salvage,
     Freeze,
     Settle,
@@ -570,19 +635,57 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
+/// Every post brings its id: a stub drops the text, which a later post without one cannot restore.
+fn expiring_step() -> impl Strategy<Value = Step> {
+    let instants = prop::sample::select(vec![1, 449_999, 450_000, QUARTER_MS, QUARTER_MS + 1]);
+    let expire = (instants, posts(), any::<bool>()).prop_map(|(before_ms, posts, is_elsewhere)| {
+        Step::Expire {
+            before_ms,
+            posts,
+            is_elsewhere,
+        }
+    });
+    prop_oneof![8 => step(), 2 => expire, 1 => Just(Step::Purge)].prop_map(|mut step| {
+        if let Step::Commit(posts) | Step::Exchange(posts) | Step::Expire { posts, .. } = &mut step
+        {
+            let readings = posts.iter_mut().flat_map(|post| &mut post.2);
+            readings.for_each(|reading| reading.has_id = true);
+        }
+        step
+    })
+}
+
+fn expire_amid(known: &mut Known, store: &mut impl Store, before_ms: u64, posts: &[Post]) {
+    let (earlier, later) = posts.split_at(posts.len() / 2);
+    store
+        .insert_all(Partition(0), &groups(earlier), None)
+        .expect("inserted");
+    known.add(earlier);
+    known.expire(store, before_ms);
+    known.commit(store, later);
+}
+
 fn divided(store: &impl StoreReader) -> [DiskStore; 2] {
     [0, 1].map(|half| {
         let (mut part, snapshot) = (open(&SimFiles::new()), store.snapshot().expect("read"));
         part.begin_ingest().expect("begun");
         for group in snapshot.items.chain(snapshot.readings) {
             let mut group = group.expect("read");
-            group.hashes.retain(|hash| hash.0[0] % 2 == half);
+            group
+                .hashes
+                .retain(|hash| hash.0[0] % 2 == half || group.tenant.horizon().is_some());
             part.ingest(&group.tenant, &group.hashes).expect("taken");
         }
         part.finish_ingest(&Position::default(), true)
             .expect("ingested");
         part
     })
+}
+
+fn checksum(store: &impl Store) -> u64 {
+    crate::verify::recount(&store.reader())
+        .expect("read")
+        .checksum
 }
 
 fn run(mut store: impl Subject, files: &mut SimFiles, steps: &[Step]) {
@@ -596,6 +699,20 @@ fn run(mut store: impl Subject, files: &mut SimFiles, steps: &[Step]) {
                 ingest_snapshot(&mut other, &store.reader());
                 known.check_one(&other, turn);
                 ingest_snapshot(&mut store, &other.reader());
+                assert_eq!(checksum(&store), checksum(&other));
+            }
+            Step::Expire {
+                before_ms,
+                posts,
+                is_elsewhere,
+            } => {
+                if *is_elsewhere {
+                    let mut other = open(&SimFiles::new());
+                    expire_amid(&mut known, &mut other, *before_ms, posts);
+                    ingest_snapshot(&mut store, &other.reader());
+                } else {
+                    expire_amid(&mut known, &mut store, *before_ms, posts);
+                }
             }
             Step::Divide => known.check(
                 &divided(&store.reader()).each_ref().map(Store::reader),
@@ -624,6 +741,9 @@ fn run(mut store: impl Subject, files: &mut SimFiles, steps: &[Step]) {
         known.check_one(&store, turn);
     }
     store.rest();
+    store.purge_readings().expect("begun");
+    store.rest();
+    known.check_names(&[store.reader()], true);
 }
 
 proptest! {
@@ -632,6 +752,17 @@ proptest! {
     #[test]
     fn meters_answer_as_the_model_does(
         steps in prop::collection::vec(step(), 10..36),
+        memory_kib in prop_oneof![Just(8_usize), Just(512)],
+    ) {
+        let (mut files, memory_bytes_max) = (SimFiles::new(), memory_kib << 10);
+        run(MemoryStore::new(SHAPE), &mut files, &steps);
+        let options = DiskOptions { memory_bytes_max, ..sample::options() };
+        run(open_with(&files, options), &mut files, &steps);
+    }
+
+    #[test]
+    fn an_expiry_changes_no_answer_from_its_horizon_on(
+        steps in prop::collection::vec(expiring_step(), 10..30),
         memory_kib in prop_oneof![Just(8_usize), Just(512)],
     ) {
         let (mut files, memory_bytes_max) = (SimFiles::new(), memory_kib << 10);
@@ -780,6 +911,17 @@ fn summaries_and_many_chunks_answer_as_the_model_does() {
         &[many(1, 500..505, 3), many(2, 900..903, 3)].concat(),
     );
     (6..11).for_each(|turn| known.check_one(&store, turn));
+    // The horizon cuts through chunks and summaries.
+    expire_amid(
+        &mut known,
+        &mut store,
+        QUARTER_MS + 7,
+        &[(1, 400..600, None)],
+    );
+    known.check_one(&store, 11);
+    store.purge_readings().expect("begun");
+    store.rest();
+    known.check_one(&store, 12);
 }
 
 #[test]
@@ -832,7 +974,7 @@ fn a_repeated_total_needs_no_disk_while_posts_fill_the_memtable() {
             known.check_twice(&[store.reader()], &asked);
             let (version, mut begun) = (
                 store.shared.version(),
-                Begun::new(asked.into(), Arc::default(), 0),
+                Begun::new(asked.into(), &store.reader().committed()),
             );
             begun.add(&version.memtable.read().meters);
             let scanned = begun.finish(&version.runs, &|_| false).expect("read");
@@ -876,7 +1018,7 @@ fn corrections_out_of_time_order_are_not_read_again_for_each_window() {
         ..total_between(0, 9 * QUARTER_MS)
     };
     known.check_twice(&[store.reader()], &asked);
-    let mut begun = Begun::new(asked.into(), Arc::default(), 0);
+    let mut begun = Begun::new(asked.into(), &store.reader().committed());
     begun.add(&store.shared.version().memtable.read().meters);
     let lines = 3 * 2_048;
     let found = begun.finish(&[], &|rows| rows > 6 * lines).expect("read");
@@ -1089,6 +1231,65 @@ fn a_fault_at_every_operation_of_a_purge_of_readings_changes_no_answer() {
             "{fault:?}"
         );
         known.check_one(&store, 0);
+        operations
+    };
+    for at in 1..=attempt(None) {
+        for fault in [Fault::Crash, Fault::Full(0)] {
+            attempt(Some((fault, at)));
+        }
+    }
+}
+
+#[test]
+fn a_fault_at_every_operation_of_an_expiry_bills_no_retry_and_a_repeat_removes_the_text() {
+    let horizon = Horizon::at_ms(QUARTER_MS + 1);
+    let dated_later = |(at, ids, mut reading): Post| {
+        reading.iter_mut().for_each(|reading| reading.time_ms *= 2);
+        (at, ids, reading)
+    };
+    let expire = |store: &mut DiskStore| {
+        let keys = TenantItems::horizon(horizon, Partitioning::SINGLE);
+        store
+            .insert_all(Partition(0), &[keys], None)
+            .and_then(|_| store.commit())
+    };
+    let purge = |store: &mut DiskStore| store.purge_readings().and_then(|()| store.settle());
+    let attempt = |fault| {
+        let (files, mut known) = (SimFiles::new(), Known::default());
+        let mut store = open(&files);
+        known.commit(
+            &mut store,
+            &[
+                secret(true),
+                dated_later((1, 9..12, reading(0, &[("a", 1)]))),
+            ],
+        );
+        purge(&mut store).expect("flushed");
+        assert!(has_secret(&files));
+        let began = files.operations();
+        files.inject(fault);
+        let raised = expire(&mut store).map(|()| purge(&mut store));
+        let operations = files.operations() - began;
+        drop(store);
+        files.crash(&mut Random(operations));
+        files.inject(None);
+        files.lift_capacity();
+        let mut store = open(&files);
+        known.horizon = store.reader().committed().horizon();
+        assert!(known.horizon == horizon || raised.is_err(), "{fault:?}");
+        known.check_one(&store, 0);
+        expire(&mut store)
+            .and_then(|()| purge(&mut store))
+            .expect("expired");
+        known.horizon = horizon;
+        let late = (1, 20..22, secret(true).2);
+        known.commit(&mut store, &[secret(true), dated_later(secret(true)), late]);
+        known.check_one(&store, 0);
+        store.rest();
+        assert!(
+            !has_secret(&files) && store.reader().stats().conflicts == 0,
+            "{fault:?}"
+        );
         operations
     };
     for at in 1..=attempt(None) {
