@@ -118,6 +118,9 @@ pub enum ScheduleError {
         /// Its end.
         to: String,
     },
+    /// `since` leaves nothing of the period, which ends at this time.
+    #[error("since must be earlier than to ({0})")]
+    SinceEnd(String),
     /// There are too many buckets.
     #[error(
         "the period has more than {BUCKETS_MAX} buckets: use a longer step, or a shorter range"
@@ -256,6 +259,26 @@ impl Schedule {
             warning: offset.and_then(|offset| doubt(asked, offset, &schedule.boundaries)),
             ..schedule
         })
+    }
+
+    /// Leaves out the time before `since`, which may be any millisecond. Later boundaries stay, so
+    /// the first bucket may be cut short.
+    ///
+    /// # Errors
+    /// [`ScheduleError`], if `since` is not a time before the end of the period.
+    pub fn since(mut self, since: &str) -> Result<Self, ScheduleError> {
+        let since = moment("since", since, &self.zone, Resolution::Millisecond)?.instant;
+        if let Some(to) = self.boundaries.last().filter(|to| **to <= since) {
+            return Err(ScheduleError::SinceEnd(written(*to, &self.zone)));
+        }
+        let passed = self.boundaries.partition_point(|at| *at <= since);
+        if passed > 0 {
+            self.boundaries.splice(..passed, [since]);
+            let seconds = self.boundaries.iter().map(|at| at.as_second());
+            let period = Period::new(seconds.map(Quarter::nearest).collect());
+            self.period = period.ok_or(ScheduleError::TooMany)?;
+        }
+        Ok(self)
     }
 
     /// Why the buckets may not be those that were meant.

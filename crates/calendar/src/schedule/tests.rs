@@ -31,6 +31,19 @@ fn error(from: &str, to: &str, step: &str, tz: &str) -> String {
 }
 
 #[test]
+fn since_cuts_the_first_bucket_and_moves_no_other_boundary() {
+    let months = schedule("2025-04-01", "2025-07-01", "month", "UTC").expect("valid");
+    let since = |since| months.clone().since(since).map(|cut| cut.boundaries());
+    let (june, july) = ("2025-06-01T00:00:00Z", "2025-07-01T00:00:00Z");
+    let cut = "2025-05-31T22:00:00.001Z";
+    assert_eq!(since(cut).expect("valid"), [cut, june, july]);
+    assert_eq!(since("2025-06-01").expect("valid"), [june, july]);
+    assert_eq!(since("2025-03-01"), Ok(months.boundaries()));
+    assert_eq!(since(july), Err(ScheduleError::SinceEnd(july.to_owned())));
+    assert_eq!(since("May"), Err(ScheduleError::Form("since")));
+}
+
+#[test]
 fn the_31st_survives_february_and_the_last_bucket_ends_at_to() {
     let days = boundaries("2025-01-31", "2025-04-15", "month", "UTC");
     let days = Vec::from_iter(days.iter().map(|boundary| &boundary[..10]));
