@@ -8,10 +8,12 @@ use std::time::Duration;
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 use utoipa::ToSchema;
 
+use headcount_calendar::UtcTime;
 use headcount_coordinator::{EraseError, ReadError, WriteError};
+use headcount_model::Horizon;
 use headcount_parse::{ItemError, ParseError};
 use headcount_telemetry as telemetry;
 
@@ -54,6 +56,13 @@ pub(crate) struct Problem {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     errors: Vec<ItemError>,
+    /// Only with 410: the horizon, in UTC. A period may begin at this instant or later.
+    #[serde(
+        skip_serializing_if = "Horizon::is_none",
+        serialize_with = "utc_or_null"
+    )]
+    #[schema(required = false, value_type = String, format = DateTime)]
+    expired_before: Horizon,
     /// Only with 5xx: the request's id in the log. Taken from the `X-Request-Id` header, or
     /// generated.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -87,6 +96,7 @@ macro_rules! problems {
                     detail: detail.into(),
                     code: None,
                     errors: Vec::new(),
+                    expired_before: Horizon::NONE,
                     request_id: None,
                     header: None,
                     is_refusal: false,
@@ -128,6 +138,7 @@ problems! {
     loss_refused: 409 "loss-refused", "The loss can't be accepted";
     reopening: 409 "reopening", "The tenant is being reopened";
     too_many_erased: 409 "too-many-erased", "The limit of erased tenants is reached";
+    gone: 410 "expired", "Readings of the period have expired";
     batch_too_large: 413 "batch-too-large", "The broker's message size limit is exceeded";
     too_large: 413 "body-too-large", "The body is too large";
     too_many_items: 413 "too-many-items", "The body has too many items";
@@ -204,6 +215,23 @@ impl Problem {
             header: Some(Box::new((header::RETRY_AFTER, wait_s))),
             ..Self::limited(detail)
         }
+    }
+
+    /// The 410 for a period that begins before `horizon`.
+    pub(crate) fn expired(horizon: Horizon) -> Self {
+        Self {
+            expired_before: horizon,
+            ..Self::gone(format!(
+                "Readings before {} have expired, and the period begins earlier. Set from to that \
+                 instant or a later one.",
+                UtcTime(horizon.ms())
+            ))
+        }
+    }
+
+    /// The horizon, if this is a 410.
+    pub(crate) fn expired_before(&self) -> Option<Horizon> {
+        (!self.expired_before.is_none()).then_some(self.expired_before)
     }
 
     /// Returns the type without the common prefix, and the detail.
@@ -368,6 +396,7 @@ impl From<ReadError> for Problem {
         let detail = format!("The read failed: {error}. Retry it, or see GET /counters.");
         match error {
             ReadError::NoCounter | ReadError::NotCovered => Self::no_counter(detail),
+            ReadError::Expired(horizon) => Self::expired(horizon),
             ReadError::NoMajority => Self::no_majority(detail),
             ReadError::OlderCounter => Self::older_counter(format!(
                 "The read failed: {error}. Upgrade the counters; GET /counters lists them."
@@ -403,6 +432,15 @@ impl IntoResponse for Problem {
             response.extensions_mut().insert(self);
         }
         response
+    }
+}
+
+/// Serializes a horizon as the field `expired_before`.
+pub(crate) fn utc_or_null<S: Serializer>(horizon: &Horizon, to: S) -> Result<S::Ok, S::Error> {
+    if horizon.is_none() {
+        to.serialize_none()
+    } else {
+        to.collect_str(&UtcTime(horizon.ms()))
     }
 }
 

@@ -35,7 +35,7 @@ use crate::query_batcher::{Batchers, Recipient};
 use headcount_client::{ClientError, cause};
 use headcount_model::{CounterName, Growth, MeterQuestion, Requirement, Shape};
 use headcount_rpc::messages::{
-    CONTAINS_PATH, COUNTS_PATH, CountsAnswers, CountsGroup, ERASURE_PATH, GROWTH_PATH,
+    CONTAINS_PATH, COUNTS_PATH, CountsAnswers, CountsGroup, ERASURE_PATH, Expired, GROWTH_PATH,
     HASHED_METERS_PATH, LIST_PATH, METERS_PATH, Message, Request, SHAPED_USAGE_PATH, SNAPSHOT_PATH,
     STATUS_PATH, USAGE_PATH, WAIT_MAX,
 };
@@ -191,6 +191,12 @@ trait RemoteQuery: Query {
     }
 }
 
+/// The counter's refusal, if a response that is no answer contains one.
+fn refusal(body: &[u8]) -> Option<RequestFailure> {
+    let Expired { expired_before } = Expired::decode(body).ok()?;
+    Some(RequestFailure::Answer(QueryError::Expired(expired_before)))
+}
+
 macro_rules! sent_alone {
     ($($query:ty, $path:expr;)+) => {$(
         impl RemoteQuery for $query {
@@ -205,7 +211,7 @@ macro_rules! sent_alone {
             }
 
             fn decode(&self, body: &[u8]) -> Result<Answer<Self::Value>, RequestFailure> {
-                decode(body)
+                decode(body).map_err(|failure| refusal(body).unwrap_or(failure))
             }
         }
     )+};

@@ -23,8 +23,8 @@ use headcount_counter::{CounterTask, LocalCounter};
 use headcount_http::{BodyLimits, CounterApp, Endpoint, ServerLimits, counter_routes, serve};
 use headcount_log::{LocalLog, Log, local};
 use headcount_model::{
-    Aggregate, Batch, BatchId, CounterName, Epoch, ItemHash, PageOf, Partition, Partitioning,
-    Period, Quarter, TenantItems, TenantName,
+    Aggregate, Batch, BatchId, CounterName, Epoch, Horizon, ItemHash, PageOf, Partition,
+    Partitioning, Period, Quarter, TenantItems, TenantName,
 };
 use headcount_rpc::messages::HASHED_METERS_PATH;
 use headcount_rpc::{
@@ -438,4 +438,21 @@ async fn an_older_node_answers_sums_but_no_hashed_measures() {
         assert_eq!(read(Aggregate::Digest).await, expected);
         assert_eq!(read(Aggregate::Sum).await, Ok(()));
     }
+}
+
+#[tokio::test]
+async fn an_expired_period_is_an_error_with_the_horizon() {
+    let (log, _counter, url) = node().await;
+    let horizon = Horizon::at_ms(1 << 40);
+    let keys = [TenantItems::horizon(horizon, Partitioning::SINGLE)];
+    let batch = Batch::new(id(1, 1), 0, keys.into_iter().collect());
+    log.append(Arc::new(batch)).await.expect("appended");
+    let remote = remote("c1", &url, secret(SECRET));
+    for aggregate in [Aggregate::Sum, Aggregate::Digest] {
+        let read = remote
+            .read(&meter_query(aggregate), &required(1, LONG))
+            .await;
+        assert_eq!(read, Err(QueryError::Expired(horizon)));
+    }
+    assert_eq!(remote.status().await.expect("a status").horizon, horizon);
 }

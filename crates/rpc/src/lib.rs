@@ -38,7 +38,7 @@ use futures_util::stream::BoxStream;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use headcount_model::{ErasedTenants, Growth};
+use headcount_model::{ErasedTenants, Growth, Horizon};
 
 /// A counter that answers queries of the type `Q`.
 pub trait Answers<Q: Query>: Send + Sync {
@@ -201,6 +201,10 @@ pub enum QueryError {
     #[error("the counter's release does not know this request; upgrade it")]
     #[serde(skip)]
     Unknown,
+    /// The query's period begins before the counter's horizon. Sent as [`messages::Expired`].
+    #[error("the period begins before the counter's horizon")]
+    #[serde(skip)]
+    Expired(Horizon),
 }
 
 /// The status that a counter reports.
@@ -285,6 +289,9 @@ pub struct Status {
     /// Free bytes on the store's file system.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_free_bytes: Option<u64>,
+    /// The instant before which the counter's readings have expired.
+    #[serde(default, skip_serializing_if = "Horizon::is_none")]
+    pub horizon: Horizon,
     /// When its node's certificate expires, in milliseconds since the Unix epoch, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate_expires_ms: Option<u64>,

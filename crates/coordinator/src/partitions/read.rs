@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::PartitionedCoordinator;
@@ -155,7 +156,9 @@ impl Divide for MeterQuery {
             // The answer does not say which tenant each name belongs to.
             MeterQuestion::NamesIn(_) => false,
             MeterQuestion::Names(tenant) => !found.names.is_empty() && is_selected(tenant),
-            MeterQuestion::Versions(tenant, _) => !found.versions.is_empty() && is_selected(tenant),
+            MeterQuestion::Versions(tenant, _) => {
+                !(found.versions.is_empty() && found.expired.is_empty()) && is_selected(tenant)
+            }
         }
     }
 
@@ -209,7 +212,8 @@ impl PartitionedCoordinator {
     /// partitions as missing; a strong read fails instead.
     ///
     /// # Errors
-    /// If no counter of any partition answers in time, or too many reads are waiting.
+    /// If no counter of any partition answers in time, too many reads are waiting, or the period
+    /// has expired in any partition.
     pub async fn read<Q: Divide + ReplicaQuery>(
         &self,
         query: &Q,
@@ -285,8 +289,23 @@ impl PartitionedCoordinator {
             .partitioning
             .all()
             .filter(|partition| query.concerns(self.partitioning, *partition));
-        let reads = concerned.map(|partition| self.read_partition(partition, query, options));
-        combined(query, try_join_all(reads).await?)
+        // After an interrupted expiry, only the greatest horizon is one that all partitions accept.
+        let greatest = &Mutex::new(None);
+        let reads = concerned.map(|partition| async move {
+            match self.read_partition(partition, query, options).await {
+                Err(ReadError::Expired(horizon)) => {
+                    let mut greatest = greatest.lock();
+                    *greatest = Some(horizon).max(*greatest);
+                    Ok((partition, None))
+                }
+                read => read,
+            }
+        });
+        let reads = try_join_all(reads).await;
+        if let Some(horizon) = *greatest.lock() {
+            return Err(ReadError::Expired(horizon));
+        }
+        combined(query, reads?)
     }
 
     /// Queries the partitions sequentially, keeping only a running sum in memory.

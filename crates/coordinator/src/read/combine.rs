@@ -178,10 +178,12 @@ impl Combine for MeterQuery {
     /// Picks the answer with the most ids, not the highest sum: a correction may lower a sum.
     fn combine(&self, selection: &Selection<Metered>) -> Metered {
         let answers = selection.chosen().map(|answer| &answer.value);
-        answers
-            .max_by_key(|metered| metered.ids)
-            .cloned()
-            .unwrap_or_default()
+        let fullest = answers.max_by_key(|metered| (metered.ids, metered.horizon));
+        let horizons = selection.answers.iter().map(|answer| answer.value.horizon);
+        Metered {
+            horizon: horizons.max().unwrap_or_default(),
+            ..fullest.cloned().unwrap_or_default()
+        }
     }
 }
 

@@ -78,7 +78,7 @@ impl Reader {
     /// until the deadline.
     ///
     /// # Errors
-    /// If there is no answer.
+    /// If there is no answer, or a counter refuses the period as expired.
     pub(super) async fn hedged_query<'a, T, F>(
         &self,
         members: &'a MemberSet,
@@ -148,11 +148,15 @@ struct CollectedAnswers<T> {
 }
 
 impl<T> CollectedAnswers<T> {
-    /// Records an answer, or the reason why there is none. Returns whether an answer completed the
-    /// coverage.
+    /// Records an answer, or the reason why there is none. Returns whether the read is decided.
     fn take(&mut self, answered: Result<Answer<T>, QueryError>) -> bool {
         match answered {
             Ok(answer) => self.selection.add(answer),
+            // A horizon only rises, so a counter that still answers is behind.
+            Err(QueryError::Expired(horizon)) => {
+                self.error = ReadError::Expired(horizon);
+                true
+            }
             Err(error) => {
                 tracing::debug!(%error, "counter query failed");
                 self.error = match (error, self.error) {
@@ -166,7 +170,7 @@ impl<T> CollectedAnswers<T> {
     }
 
     fn finish(self) -> Result<Selection<T>, ReadError> {
-        (!self.selection.is_empty())
+        (!self.selection.is_empty() && !matches!(self.error, ReadError::Expired(_)))
             .then_some(self.selection)
             .ok_or(self.error)
     }

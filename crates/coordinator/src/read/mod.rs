@@ -27,7 +27,7 @@ use tokio::time::Instant;
 
 use crate::membership::members::Members;
 use crate::write::Writer;
-use headcount_model::{Partition, Token};
+use headcount_model::{Horizon, Partition, Token};
 use headcount_rpc::ReplicaQuery;
 use hedging::HEDGE_DELAY;
 use meters::Meters;
@@ -118,6 +118,9 @@ pub enum ReadError {
     /// The counters that answered run a release that does not know the query.
     #[error("a counter runs an older release, which does not know this kind of read")]
     OlderCounter,
+    /// The period begins before this horizon.
+    #[error("the period has expired readings")]
+    Expired(Horizon),
 }
 
 /// The reading half of a coordinator.

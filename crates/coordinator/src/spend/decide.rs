@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::limit::{Limit, Scope, Spend};
-use headcount_model::{Decimal, ItemHash, Version, VersionParts, Versions};
+use headcount_model::{Decimal, ExpiredRevisions, ItemHash, Version, VersionParts, Versions};
 use headcount_rpc::messages::{LimitMeasure, Verdict};
 
 /// The state of a limit just after a decision.
@@ -65,6 +65,17 @@ impl State {
             if let Some(version) = found.map(|(_, version)| version.clone()).or(void) {
                 self.counting
                     .insert((spend.hash, meter.to_owned()), version);
+            }
+        }
+    }
+
+    /// Treats the expired meters of a spend's id as voided. The spend's reading would never count
+    /// there, and without the stored amount a repeat cannot be recognized.
+    pub(super) fn learn_expired(&mut self, spend: &Spend, expired: &ExpiredRevisions) {
+        for meter in spend.version.meters() {
+            if expired.contains_key(meter) {
+                self.counting
+                    .insert((spend.hash, meter.to_owned()), Version::void());
             }
         }
     }

@@ -150,8 +150,11 @@ pub(super) async fn read<B: Backend>(
     // An answer omits ids when it grows too large, but never its first id.
     while !unread.is_empty() {
         let question = MeterQuestion::ById(tenant.clone(), std::mem::take(&mut unread));
-        let by_id = read_exactly(backend, question).await?.by_id;
+        let Metered { by_id, expired, .. } = read_exactly(backend, question).await?;
         for spend in spends {
+            if let Some(expired) = expired.get(&spend.hash) {
+                state.learn_expired(spend, expired);
+            }
             match by_id.get(&spend.hash) {
                 Some(Some(versions)) => state.learn(spend, versions),
                 Some(None) => _ = unread.insert(spend.hash),

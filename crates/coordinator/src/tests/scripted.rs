@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use headcount_model::{
-    AcceptanceEffect, Batch, BatchId, Epoch, EpochsDigest, LossId, Metered, Partition, Position,
-    Requirement, Sequence, TenantName, Usage,
+    AcceptanceEffect, Batch, BatchId, Epoch, EpochsDigest, Horizon, LossId, Metered, Partition,
+    Position, Requirement, Sequence, TenantName, Usage,
 };
 use headcount_rpc::{
     Answer, Answering, Answers, ColdEpochs, ContainsQuery, CountsQuery, Coverage, ListQuery,
@@ -44,6 +44,7 @@ pub(super) struct Inside {
     pub commits: u64,
     pub counts: BTreeMap<String, u64>,
     pub complete: bool,
+    pub horizon: Horizon,
     /// How often it lost something in this incarnation.
     pub losses: u64,
     pub mode: Mode,
@@ -109,6 +110,7 @@ impl Scripted {
             commits: 0,
             counts: BTreeMap::new(),
             complete: true,
+            horizon: Horizon::NONE,
             losses: 0,
             mode: Mode::Answers,
             problem: None,
@@ -151,6 +153,9 @@ impl Scripted {
         inside.position.record(id, batch.checksum());
         inside.changed.insert((id.partition, id.epoch), commits);
         for items in batch.tenants() {
+            inside.horizon = inside
+                .horizon
+                .max(items.tenant.horizon().unwrap_or_default());
             *inside.counts.entry(items.tenant.to_string()).or_default() +=
                 items.hashes.len() as u64;
         }
@@ -319,7 +324,12 @@ impl Answers<MeterQuery> for Scripted {
             }
             let one = CountsQuery([super::tenant()].into());
             let Answer { coverage, value } = self.read(&one, asked).await?;
+            let horizon = self.0.lock().horizon;
+            if query.question.begins_before(horizon) {
+                return Err(QueryError::Expired(horizon));
+            }
             let value = Metered {
+                horizon,
                 ids: value[0][0],
                 ..Metered::default()
             };

@@ -276,6 +276,7 @@ impl<R: StoreReader> Replica for LocalCounter<R> {
             readings: Some(committed.reading_ids()),
             corrections: Some(task.corrections),
             disk_free_bytes: stats.disk_free_bytes,
+            horizon: committed.horizon(),
             runs: stats.runs,
             doubt: not_restored(&committed).or(doubt),
             doubt_ms_ago: doubted_at.map(ms_since),

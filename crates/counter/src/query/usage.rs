@@ -98,6 +98,9 @@ impl<R: StoreReader> Answers<MeterQuery> for LocalCounter<R> {
             let Answer { coverage, value } =
                 self.scanned(requirement, query.share(), begin).await?;
             let value = value.map_err(|_| QueryError::Busy)?;
+            if query.question.begins_before(value.horizon) {
+                return Err(QueryError::Expired(value.horizon));
+            }
             Ok(Answer { coverage, value })
         }
         .boxed()

@@ -18,7 +18,7 @@ use super::metering::meters::{self, MeterAnswer, MetersAnswer};
 use super::metering::reading_list::{self, ListParams, ReadingsAnswer};
 use super::metering::reading_lookup::{self, ReadingAnswer};
 use super::openapi_types::{
-    ChangeProblems, HeldParam, IdText, KeyProblems, ReadParams, ReadProblems,
+    ChangeProblems, ExpiredPeriod, HeldParam, IdText, KeyProblems, ReadParams, ReadProblems,
 };
 use super::operation::erasure::{
     self, EraseAnswer, EraseConflict, EraseParams, ReopenAnswer, ReopenConflict,
@@ -167,6 +167,7 @@ pub(crate) async fn get_reading_by_query(
     responses(
         (status = 200, description = "A page of the tenant's readings.", body = ReadingsAnswer),
         ReadProblems,
+        ExpiredPeriod,
         KeyProblems,
     ),
 )]
@@ -214,6 +215,7 @@ pub(crate) async fn get_meters_by_query(
     responses(
         (status = 200, description = "The meter of the tenant.", body = MeterAnswer),
         ReadProblems,
+        ExpiredPeriod,
         KeyProblems,
     ),
 )]

@@ -18,6 +18,12 @@ pub(crate) enum ReadProblems {
     Unavailable(Problem),
 }
 
+/// The period begins before the horizon, which the problem has as `expired_before`.
+#[derive(IntoResponses)]
+#[response(status = 410, content_type = PROBLEM_JSON)]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+pub(crate) struct ExpiredPeriod(Problem);
+
 /// The error responses of a read whose query string repeats a parameter many times.
 #[derive(IntoResponses)]
 #[expect(dead_code, reason = "used only for the OpenAPI description")]

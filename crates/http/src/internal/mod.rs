@@ -37,7 +37,7 @@ use crate::routing::routes::Routes;
 use headcount_auth::ClusterSecret;
 use headcount_coordinator::CounterInfo;
 use headcount_rpc::messages::{
-    CONTAINS_PATH, COUNTER_HEADER, COUNTS_PATH, CountsAnswers, CountsGroup, ERASURE_PATH,
+    CONTAINS_PATH, COUNTER_HEADER, COUNTS_PATH, CountsAnswers, CountsGroup, ERASURE_PATH, Expired,
     GROWTH_PATH, HASHED_METERS_PATH, LIST_PATH, METERS_PATH, Message, NODE_COUNTS_PATH,
     NodeCountsGroup, Request as Asked, SHAPED_USAGE_PATH, SNAPSHOT_PATH, STATUS_PATH, USAGE_PATH,
     WAIT_MAX,
@@ -198,7 +198,10 @@ where
     let mut asked: Asked<Q> = receive(&app.bodies, &headers, body).await?;
     limit_wait(&mut asked.requirement);
     let answer = asked.query.ask(&*counter, &asked.requirement);
-    Ok(message(&caller.unless_gone(answer).await??))
+    match caller.unless_gone(answer).await? {
+        Err(QueryError::Expired(expired_before)) => Ok(message(&Expired { expired_before })),
+        answer => Ok(message(&answer?)),
+    }
 }
 
 async fn post_erasure(
@@ -370,6 +373,7 @@ impl From<QueryError> for Problem {
             QueryError::Busy => {
                 Self::overloaded(format!("The query was rejected: {error}. Retry later."))
             }
+            QueryError::Expired(horizon) => Self::expired(horizon),
             QueryError::Unknown => Self::older_counter(error.to_string()),
             QueryError::Unreachable(_) => Self::counter_stopped(error.to_string()),
             QueryError::Store(detail) => Self::store_unreadable(detail),

@@ -11,7 +11,7 @@
 //! | `POST /internal/v1/list` | [`Request`]`<ListQuery>` | [`Answer`]`<Listing>` |
 //! | `POST /internal/v1/usage` | [`Request`]`<UsageQuery>` | [`Answer`]`<Scanned>` |
 //! | `POST /internal/v1/usage/shaped` (windows, cohorts) | the same | the same |
-//! | `POST /internal/v1/meters` | [`Request`]`<MeterQuery>` | [`Answer`]`<Metered>` |
+//! | `POST /internal/v1/meters` | [`Request`]`<MeterQuery>` | [`Answer`]`<Metered>`, [`Expired`] |
 //! | `POST /internal/v1/meters/hashed` (distinct, digest, several ids) | the same | the same |
 //! | `POST /internal/v1/erasure` | [`ErasureRequest`](super::ErasureRequest) | `ErasureReply` |
 //! | `GET /internal/v1/status` | | [`Status`](super::Status) |
@@ -52,7 +52,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::ReadRequirement;
-use headcount_model::{CounterName, Partition, Service};
+use headcount_model::{CounterName, Horizon, Partition, Service};
 
 /// The path of queries for counts.
 pub const COUNTS_PATH: &str = "/internal/v1/counts";
@@ -192,6 +192,16 @@ pub struct BackupRequest {
 pub struct BackupDone {
     /// When it began, by the service's clock, in milliseconds since the Unix epoch.
     pub taken_at_ms: u64,
+}
+
+/// A counter's refusal of a period that begins before its horizon.
+///
+/// The response has the status 200, so that it is signed: the horizon decides where a list begins.
+/// The body has no coverage, so no release can decode it as an answer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Expired {
+    /// The counter's horizon.
+    pub expired_before: Horizon,
 }
 
 /// A query and what its answer must cover.

@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use headcount_model::{Decimal, TenantName, Version, check_item_id};
+use headcount_model::{Decimal, Horizon, TenantName, Version, check_item_id};
 
 /// A spend that the sending coordinator has validated and authorized.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,7 +73,7 @@ pub enum Verdict {
     Repeat,
     /// The reading would exceed a limit.
     Refused,
-    /// The id is voided, or has another reading in one of the meters.
+    /// The id is voided, or has another or an expired reading in one of the meters.
     IdUsed,
 }
 
@@ -96,6 +96,8 @@ pub enum SpendAnswer {
     Decided(SpendDecision),
     /// The tenant is erased.
     Erased,
+    /// Nothing was stored, because a limit begins before this horizon.
+    Expired(Horizon),
     /// Nothing was stored, because the receiver does not hold the lock.
     NotHolder,
     /// The spend has no decision, and the client gets this problem.

@@ -209,6 +209,7 @@ proptest! {
             readings: Some(19),
             corrections: Some(20),
             disk_free_bytes: flag.then_some(21),
+            horizon: headcount_model::Horizon::at_ms(22),
             certificate_expires_ms: Some(17),
             last_backup_ms: Some(18),
             version: "0.1.0".into(),

@@ -226,6 +226,24 @@ impl MeterReads<'_> {
         Ok(held)
     }
 
+    /// Reads a page of a list without `from`, which begins at the horizon. Only counters know the
+    /// horizon, so each refusal moves the beginning of `asked` forward.
+    pub(super) async fn list_from_horizon(
+        self,
+        asked: &mut ListOf,
+        options: ReadOptions,
+    ) -> Result<ReservedRead, Problem> {
+        loop {
+            let page = self.list(asked, options.clone()).await;
+            match page.as_ref().err().and_then(Problem::expired_before) {
+                Some(horizon) if horizon.ms() > asked.times_ms.start => {
+                    asked.times_ms = horizon.ms()..horizon.ms().max(asked.times_ms.end);
+                }
+                _ => return page,
+            }
+        }
+    }
+
     /// Runs a query whose result is too small to need a memory permit.
     pub(crate) async fn ask(
         self,

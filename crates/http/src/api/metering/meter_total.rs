@@ -13,7 +13,7 @@ use super::meter_reads::MeterReads;
 use super::meters::{Measured, MeterFrame, MeterGroup, MeterParam, Writer};
 use crate::api::ids::tenants::spans;
 use crate::api::ids::usage::{PeriodParams, schedule_at};
-use crate::api::openapi_types::{KeyProblems, ReadParams, ReadProblems};
+use crate::api::openapi_types::{ExpiredPeriod, KeyProblems, ReadParams, ReadProblems};
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
@@ -78,6 +78,7 @@ pub(crate) struct MeterTotal<'a> {
     responses(
         (status = 200, description = "The total of the tenants.", body = MeterTotal),
         ReadProblems,
+        ExpiredPeriod,
         KeyProblems,
     ),
 )]

@@ -15,7 +15,9 @@ use super::fold::{TopGroups, TopTenants};
 use super::meter_reads::{MeterReads, ReservedRead};
 use crate::api::ids::tenants::spans;
 use crate::api::ids::usage::{PeriodParams, schedule_at};
-use crate::api::openapi_types::{KeyProblems, ReadParams, ReadProblems, TenantParam};
+use crate::api::openapi_types::{
+    ExpiredPeriod, KeyProblems, ReadParams, ReadProblems, TenantParam,
+};
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
@@ -312,6 +314,7 @@ impl<'a> Writer<'a> {
     responses(
         (status = 200, description = "The meter of the tenant.", body = MeterAnswer),
         ReadProblems,
+        ExpiredPeriod,
         KeyProblems,
     ),
 )]
@@ -375,6 +378,7 @@ pub(crate) async fn get_meter(
     responses(
         (status = 200, description = "A page of tenants with their meter.", body = MeterRun),
         ReadProblems,
+        ExpiredPeriod,
         KeyProblems,
     ),
 )]

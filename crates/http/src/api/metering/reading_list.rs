@@ -13,18 +13,20 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::meter_reads::{MeterReads, ReservedRead};
 use crate::api::ids::usage::schedule_from;
-use crate::api::openapi_types::{KeyProblems, ReadParams, ReadProblems, TenantParam};
+use crate::api::openapi_types::{
+    ExpiredPeriod, KeyProblems, ReadParams, ReadProblems, TenantParam,
+};
 use crate::app::App;
 use crate::connection::caller::Caller;
-use crate::error::Problem;
+use crate::error::{Problem, utc_or_null};
 use crate::request::grant::Grant;
 use crate::request::meter_query::{self, NameText};
 use crate::request::params::{LIST_PARAMS, PathParams, QueryParams};
 use crate::response::Whole;
 use headcount_calendar::{Resolution, UtcTime};
 use headcount_model::{
-    ENTRIES_BYTES_MAX, ENTRIES_MAX, Entry, EntryKey, ListOf, Order, Partition, Quarter, TenantName,
-    VersionParts,
+    ENTRIES_BYTES_MAX, ENTRIES_MAX, Entry, EntryKey, Horizon, ListOf, Order, Partition, Quarter,
+    TenantName, VersionParts,
 };
 
 /// The default number of entries per page.
@@ -39,7 +41,8 @@ pub(crate) const BEGINNING: &str = "1969-01-01";
 #[into_params(parameter_in = Query)]
 #[expect(dead_code, reason = "used only for the OpenAPI description")]
 pub(crate) struct ListParams {
-    /// The beginning: a date in `tz`, or an instant. Without it, the list has no lower bound.
+    /// The beginning: a date in `tz`, or an instant. Without it, the list begins at the horizon, or
+    /// at the earliest reading if nothing has expired.
     #[param(nullable = false, example = "2025-05-01")]
     from: Option<String>,
     /// The end, exclusive. With `from`, the default is the end of the current quarter-hour, as for
@@ -133,6 +136,13 @@ pub(crate) struct ReadingsAnswer<'a> {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]
     erased: bool,
+    /// Only without `from`, after an expiry: the horizon at which the list begins, in UTC.
+    #[serde(
+        skip_serializing_if = "Horizon::is_none",
+        serialize_with = "utc_or_null"
+    )]
+    #[schema(required = false, value_type = String, format = DateTime)]
+    expired_before: Horizon,
     /// The readings, sorted by time. The order within a millisecond is stable.
     #[serde(serialize_with = "entries")]
     #[schema(value_type = Vec<ListedReading>)]
@@ -207,6 +217,7 @@ fn list_of(
     responses(
         (status = 200, description = "A page of the tenant's readings.", body = ReadingsAnswer),
         ReadProblems,
+        ExpiredPeriod,
         KeyProblems,
     ),
 )]
@@ -220,17 +231,24 @@ pub(crate) async fn get_readings(
     params.only(LIST_PARAMS)?;
     let options = params.read_options(app.coordinator.partitioning())?;
     let (tenant, (times_ms, warning)) = (grant.tenant(&name)?, period(&params)?);
-    let asked = list_of(tenant, times_ms, &params)?;
+    let mut asked = list_of(tenant, times_ms, &params)?;
     let reads = MeterReads {
         app: &app,
         caller: &caller,
         grant: &grant,
     };
-    let ReservedRead { read, .. } = &reads.list(&asked, options).await?;
+    let (held, expired_before) = if params.one("from")?.is_some() {
+        (reads.list(&asked, options).await?, Horizon::NONE)
+    } else {
+        let held = reads.list_from_horizon(&mut asked, options).await?;
+        (held, Horizon::at_ms(asked.times_ms.start))
+    };
+    let ReservedRead { read, .. } = &held;
     let page = &read.value.list;
     let answer = ReadingsAnswer {
         tenant: &name,
         erased: page.is_blank() && app.is_erased(&name).await,
+        expired_before,
         readings: &page.entries,
         next_cursor: page.end.as_ref().map(|end| end.cursor(asked.order)),
         exact: read.exact,

@@ -22,7 +22,7 @@ use crate::request::grant::Grant;
 use crate::request::params::{BY_ID_PARAMS, ITEM_PARAMS, PathParams, QueryParams, item_hash};
 use crate::response::Whole;
 use headcount_calendar::UtcTime;
-use headcount_model::{Decimal, MeterQuestion, Versions};
+use headcount_model::{Decimal, ExpiredRevisions, MeterQuestion, Versions};
 
 /// Maximum number of ids in one request.
 const IDS_MAX: usize = 256;
@@ -70,8 +70,13 @@ pub(crate) struct ReadingAnswer<'a> {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]
     erased: bool,
-    /// The version that counts in each meter; empty if the id is unknown or voided.
+    /// The version that counts in each meter; empty if the id is unknown, voided or expired.
     meters: BTreeMap<String, Counting<'a>>,
+    /// The revision of each meter whose version has expired; absent if there is none. Only a
+    /// greater revision counts again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false, value_type = BTreeMap<String, u64>)]
+    expired: Option<&'a ExpiredRevisions>,
     /// Whether the answer includes everything that the read requires.
     exact: bool,
 }
@@ -120,20 +125,22 @@ pub(crate) async fn get_reading(
 ) -> Result<Whole, Problem> {
     params.only(ITEM_PARAMS)?;
     let options = params.read_options(app.coordinator.partitioning())?;
-    let question = MeterQuestion::Versions(grant.tenant(&name)?, item_hash(&id)?);
+    let (tenant, hash) = (grant.tenant(&name)?, item_hash(&id)?);
+    let question = MeterQuestion::Versions(tenant, hash);
     let reads = MeterReads {
         app: &app,
         caller: &caller,
         grant: &grant,
     };
     let read = reads.ask(question, options).await?;
-    let versions = &read.value.versions;
+    let (versions, expired) = (&read.value.versions, read.value.expired.get(&hash));
     let answer = ReadingAnswer {
         tenant: &name,
         id: &id,
         voided: versions.is_void(),
         meters: counting(versions),
-        erased: versions.is_empty() && app.is_erased(&name).await,
+        expired,
+        erased: versions.is_empty() && expired.is_none() && app.is_erased(&name).await,
         exact: read.exact,
     };
     app.large_answer(&grant, &answer)
@@ -188,6 +195,7 @@ pub(crate) async fn get_readings_by_id(
             id,
             voided: versions.is_void(),
             meters: counting(versions),
+            expired: read.value.expired.get(hash),
             erased,
             exact: read.exact,
         })

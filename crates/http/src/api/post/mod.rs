@@ -43,6 +43,9 @@ use headcount_runtime::clock::now_ms;
 /// would block other requests on that thread for more than about a millisecond.
 const PARSE_INLINE_BYTES_MAX: usize = 64 * 1024;
 
+const EXPIRED_WARNING: &str = "Readings that are dated before the horizon have expired, and do not \
+    count. GET /expire shows the horizon.";
+
 /// The response to a post.
 #[derive(Debug, PartialEq, Serialize, ToSchema)]
 #[schema(example = json!({
@@ -76,6 +79,11 @@ pub(crate) struct Accepted {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     outranked: Option<u32>,
+    /// The number of readings that do not count, because they are dated before the horizon. Absent
+    /// if 0, and whenever `conflicting` is absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    expired: Option<u32>,
     /// Pass this token as `after` to a read on any coordinator, and an exact answer includes these
     /// items. Absent only if `partial` was set and no item was accepted.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -106,6 +114,7 @@ impl Accepted {
             conflicting: None,
             voided: None,
             outranked: None,
+            expired: None,
             after: earlier.merged_with(&token),
             token: Some(token),
             errors: None,
@@ -408,16 +417,22 @@ impl<'a> Post<'a> {
         // `new` reveals whether ids were counted before, so it requires the scope `read`.
         let new = receipt.new.filter(|_| !posted.voids() && grant.may_read());
         let misses = (new.is_some() && posted == Posted::Readings).then_some(receipt.misses);
+        let expired = misses
+            .map(|misses| misses.expired)
+            .filter(|count| *count > 0);
+        let mut warnings = self.findings.warnings();
+        warnings.extend(expired.map(|_| EXPIRED_WARNING.to_owned()));
         let answer = Accepted {
             accepted: items.count,
             new,
             conflicting: misses.map(|misses| misses.conflicting),
             voided: misses.map(|misses| misses.voided),
             outranked: misses.map(|misses| misses.outranked),
+            expired,
             after: token.as_ref().and_then(|token| earlier.merged_with(token)),
             token,
             errors: partial.then_some(items.left_out),
-            warnings: self.findings.warnings(),
+            warnings,
         };
         Ok(match held {
             Some(permit) => permit.hold(answer.into_json()),

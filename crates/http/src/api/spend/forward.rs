@@ -10,7 +10,7 @@ use axum::extract::State;
 use axum::http::{HeaderMap, Method};
 use axum::response::Response;
 
-use super::problems::{erased, undecided};
+use super::problems::{erased, expired, undecided};
 use crate::app::{App, KeyBackend};
 use crate::body::message::{message, receive};
 use crate::error::Problem;
@@ -48,8 +48,12 @@ async fn decide(
         Ok(decided) => SpendAnswer::Decided(decided.to_message()),
         Err(SpendError::NoHolder(_)) => SpendAnswer::NotHolder,
         Err(error) => {
-            let (kind, detail) = undecided(error).kind_and_detail();
-            SpendAnswer::Failed { kind, detail }
+            let problem = undecided(error);
+            let (kind, detail) = problem.kind_and_detail();
+            let failed = SpendAnswer::Failed { kind, detail };
+            problem
+                .expired_before()
+                .map_or(failed, SpendAnswer::Expired)
         }
     }))
 }
@@ -70,6 +74,7 @@ pub(super) async fn send(app: &App, holder: Holder, spend: ForwardedSpend) -> Fo
         Ok(SpendAnswer::Decided(answer)) => Decided::from_message(&spend, &answer)
             .ok_or_else(|| unknown("the response does not match the request")),
         Ok(SpendAnswer::Erased) => Err(erased()),
+        Ok(SpendAnswer::Expired(horizon)) => Err(expired(horizon)),
         Ok(SpendAnswer::Failed { kind, detail }) => Err(Problem::relayed(&kind, detail)),
         Ok(SpendAnswer::NotHolder) => {
             return Forwarded::Declined("that coordinator does not hold the lock".to_owned());

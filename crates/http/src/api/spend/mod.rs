@@ -22,7 +22,7 @@ use self::problems::{erased, undecided};
 use self::schema::{LimitExceeded, SpendBody, Spent};
 use super::ids::items::PostProblems;
 use super::ids::usage::key_name;
-use super::openapi_types::{HeldParam, KeyProblems};
+use super::openapi_types::{ExpiredPeriod, HeldParam, KeyProblems};
 use crate::app::{App, KeyBackend};
 use crate::error::{PROBLEM_JSON, Problem, to_json};
 use crate::request::grant::{Grant, unauthorized};
@@ -35,35 +35,32 @@ use headcount_telemetry as telemetry;
 
 /// The route. Also makes its metric appear with 0.
 pub(super) fn route() -> UtoipaMethodRouter<Arc<App>> {
-    for verdict in [
-        Verdict::Admitted,
-        Verdict::Repeat,
-        Verdict::Refused,
-        Verdict::IdUsed,
+    for outcome in [
+        "admitted", "repeat", "refused", "id_used", "expired", "failed",
     ] {
-        outcomes(Some(verdict)).increment(0);
+        metrics::counter!(telemetry::SPENDS, "outcome" => outcome).increment(0);
     }
-    outcomes(None).increment(0);
     routes!(post_spend)
 }
 
-/// The counter of the spends with this verdict, or without any.
-fn outcomes(verdict: Option<Verdict>) -> metrics::Counter {
-    let outcome = match verdict {
-        Some(Verdict::Admitted) => "admitted",
-        Some(Verdict::Repeat) => "repeat",
-        Some(Verdict::Refused) => "refused",
-        Some(Verdict::IdUsed) => "id_used",
-        None => "failed",
-    };
-    metrics::counter!(telemetry::SPENDS, "outcome" => outcome)
+/// The label of a spend in the metric.
+fn outcome(decided: &Result<Decided, Problem>) -> &'static str {
+    match decided.as_ref().map(|decided| decided.decision.verdict) {
+        Ok(Verdict::Admitted) => "admitted",
+        Ok(Verdict::Repeat) => "repeat",
+        Ok(Verdict::Refused) => "refused",
+        Ok(Verdict::IdUsed) => "id_used",
+        Err(problem) if problem.expired_before().is_some() => "expired",
+        Err(_) => "failed",
+    }
 }
 
 /// Stores a reading only if it fits its limits.
 ///
 /// A tenant's spends are decided one after another, and each sees everything that was acknowledged
 /// before it. Limits are not stored. Plain posts count towards limits, but are never checked. The
-/// API key needs the scopes `write` and `read`.
+/// API key needs the scopes `write` and `read`. After an expiry, each limit needs a `from` at the
+/// horizon or later.
 ///
 /// After a 503 or a lost connection the reading may count. Send the same spend again, and void its
 /// id if no attempt gets 200.
@@ -83,11 +80,12 @@ fn outcomes(verdict: Option<Verdict>) -> metrics::Counter {
         ),
         (
             status = 409,
-            description = "The id is voided, or has another reading in one of these meters.",
+            description = "The id is voided, or one of its meters has another or expired reading.",
             body = Problem,
             content_type = PROBLEM_JSON,
         ),
         PostProblems,
+        ExpiredPeriod,
         KeyProblems,
     ),
 )]
@@ -124,13 +122,7 @@ async fn post_spend(
     if app.is_erased(tenant.as_str()).await {
         decided = Err(erased());
     }
-    outcomes(
-        decided
-            .as_ref()
-            .ok()
-            .map(|decided| decided.decision.verdict),
-    )
-    .increment(1);
+    metrics::counter!(telemetry::SPENDS, "outcome" => outcome(&decided)).increment(1);
     metrics::histogram!(telemetry::SPEND_SECONDS).record(began.elapsed());
     Ok(respond(decided?, HeldTokens::of(&headers)))
 }
@@ -161,8 +153,9 @@ fn respond(
             (status, [(header::CONTENT_TYPE, PROBLEM_JSON)], body).into_response()
         }
         Verdict::IdUsed => Problem::id_used(
-            "Nothing was stored: the id is voided, or has another reading in one of these meters. \
-             Use a new id for a new spend, and POST /readings with a revision to settle a spend.",
+            "Nothing was stored: the id is voided, or has another or an expired reading in one of \
+             these meters. Use a new id for a new spend, and POST /readings with a revision to \
+             settle a spend.",
         )
         .into_response(),
     }

@@ -6,12 +6,30 @@ use super::body::invalid_as;
 use crate::error::Problem;
 use headcount_coordinator::WriteError;
 use headcount_coordinator::spend::SpendError;
+use headcount_model::Horizon;
 use headcount_parse::ItemError;
 
 /// An erasure while the spend waited made every total 0, and dropped the reading.
 pub(super) fn erased() -> Problem {
     let detail = format!("tenant {}", headcount_parse::ERASED);
     invalid_as(ItemError::TENANT_ERASED, "/tenant", detail)
+}
+
+/// A limit has no `from`, or begins before `horizon`.
+pub(super) fn expired(horizon: Horizon) -> Problem {
+    Problem::expired(horizon).with_hint("Each limit needs such a from. Nothing was stored.")
+}
+
+/// Converts the problem of one of a spend's reads.
+fn unreadable(problem: Problem) -> Problem {
+    if let Some(horizon) = problem.expired_before() {
+        expired(horizon)
+    } else if problem.status() < 500 {
+        Problem::no_counter("Nothing was stored, because a limit of the spend cannot be read.")
+            .with_hint(&problem.kind_and_detail().1)
+    } else {
+        problem
+    }
 }
 
 pub(super) fn undecided(error: SpendError<Problem>) -> Problem {
@@ -22,11 +40,8 @@ pub(super) fn undecided(error: SpendError<Problem>) -> Problem {
         ),
         SpendError::Write(error) => error.into(),
         SpendError::Barrier(error) => error.into(),
-        SpendError::Read(problem) if problem.status() < 500 => {
-            Problem::no_counter("Nothing was stored, because a limit of the spend cannot be read.")
-                .with_hint(&problem.kind_and_detail().1)
-        }
-        SpendError::Read(problem) | SpendError::Forward(problem) => problem,
+        SpendError::Read(problem) => unreadable(problem),
+        SpendError::Forward(problem) => problem,
         SpendError::Inexact => Problem::no_counter(
             "Nothing was stored, because a total is not known exactly. Resend the request, or see \
              GET /counters.",
