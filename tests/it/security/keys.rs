@@ -45,7 +45,7 @@ fn request(node: &Node, method: Method, path: &str, key: &str) -> RequestBuilder
 
 /// What each route answers without a key, and with the keys of [`make_keys`]: `.` is a success, `k`
 /// is 401, `s` is 403.
-const ANSWERS: [(&str, &str, &str); 57] = [
+const ANSWERS: [(&str, &str, &str); 59] = [
     ("POST", "/items", "kkkk.ss..s"),
     ("POST", "/spend", "kkkksss..s"),
     ("POST", "/events", "kkkk.ss..s"),
@@ -95,6 +95,8 @@ const ANSWERS: [(&str, &str, &str); 57] = [
     ),
     ("DELETE", "/tenant?tenant=eu-1&dry_run=true", "kkkksss.ss"),
     ("POST", "/tenant/reopen?tenant=eu-1", "kkkksss.ss"),
+    ("POST", "/expire?before=2020-01-01&tz=UTC", "kkkksss.ss"),
+    ("GET", "/expire", "kkkks.s..."),
     ("POST", "/purge", "kkkksss.ss"),
     ("GET", "/purge", "kkkksss.ss"),
     ("GET", "/counters", "kkkkss..ss"),

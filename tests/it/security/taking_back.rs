@@ -1,4 +1,4 @@
-//! Who may void, erase, reopen and purge, and what is noted about it.
+//! Who may void, erase, reopen, expire and purge, and what is noted about it.
 //!
 //! Invariant: a refused request changes nothing, and does not tell whether a tenant is erased.
 
@@ -11,17 +11,18 @@ use super::keys::add;
 use crate::node::{ApiResponse, Node, items};
 
 /// Each use of the scope, in an order in which all succeed.
-const USES: [(Method, &str); 7] = [
+const USES: [(Method, &str); 8] = [
     (Method::POST, "/voids"),
     (Method::DELETE, "/items/eu-1/ids/personal"),
     (Method::DELETE, "/tenants/eu-1?dry_run=true"),
     (Method::DELETE, "/tenants/eu-1"),
     (Method::POST, "/tenants/eu-1/reopen"),
+    (Method::POST, "/expire?before=2025-06-01&tz=UTC"),
     (Method::POST, "/purge"),
     (Method::GET, "/purge"),
 ];
 
-fn uses(node: &Node) -> [RequestBuilder; 7] {
+fn uses(node: &Node) -> [RequestBuilder; 8] {
     USES.map(|(method, path)| match path {
         "/voids" => node
             .request(method, path)
@@ -65,11 +66,11 @@ async fn the_scope_delete_is_audited_and_limited_to_its_tenants() {
     let eu = key("eu", &["--scope=delete", "--prefix=eu-"]);
     let us = key("us", &["--scope=delete", "--scope=write", "--tenant=us"]);
     let node = Node::start_in(&data_dir, &["--audit-file", &audit.display().to_string()]);
-    assert_eq!(statuses(&node, &[("authorization", &all)]).await, [200; 7]);
+    assert_eq!(statuses(&node, &[("authorization", &all)]).await, [200; 8]);
     assert_audited(&audit, "key all");
     assert_eq!(
         statuses(&node, &[("authorization", &eu)]).await,
-        [200, 200, 200, 200, 200, 403, 403]
+        [200, 200, 200, 200, 200, 403, 403, 403]
     );
 
     let ask =
@@ -109,7 +110,7 @@ async fn taking_back_is_audited_without_keys_and_without_ids() {
     let path = audit.path().display().to_string();
     let node = Node::start(&["--audit-file", &path, "--log", "debug"]);
     assert_eq!(node.post(&items("eu-1", 0, 1)).await.status, 200);
-    assert_eq!(statuses(&node, &[]).await, [200; 7]);
+    assert_eq!(statuses(&node, &[]).await, [200; 8]);
     assert_audited(audit.path(), "anonymous");
     let lines = std::fs::read_to_string(audit.path()).expect("read");
     assert!(
@@ -135,7 +136,7 @@ async fn no_page_of_another_origin_takes_anything_back() {
             ("sec-fetch-site", "cross-site"),
             ("sec-fetch-site", "same-site"),
         ] {
-            assert_eq!(statuses(&node, &[header]).await, [403; 7], "{header:?}");
+            assert_eq!(statuses(&node, &[header]).await, [403; 8], "{header:?}");
         }
         assert_eq!(node.count("eu-1").await, 1);
     }
@@ -151,7 +152,7 @@ async fn no_page_of_another_origin_takes_anything_back() {
     ] {
         assert_eq!(
             statuses(&node, &[("origin", origin), key]).await,
-            [status; 7]
+            [status; 8]
         );
     }
 }
@@ -167,7 +168,7 @@ async fn no_page_takes_anything_back_from_an_open_service_by_a_name_of_its_own()
     ]);
     for (host, status) in [("theirs.example", 421), ("ours.example", 200)] {
         let page = [("host", host), ("origin", &format!("http://{host}"))];
-        assert_eq!(statuses(&node, &page).await, [status; 7], "{host}");
-        assert_eq!(statuses(&node, &page[..1]).await, [200; 7], "not a page");
+        assert_eq!(statuses(&node, &page).await, [status; 8], "{host}");
+        assert_eq!(statuses(&node, &page[..1]).await, [200; 8], "not a page");
     }
 }

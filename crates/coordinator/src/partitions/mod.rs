@@ -5,6 +5,7 @@
 //! guarantees. With one partition, every call is delegated to that partition's coordinator.
 
 mod erasure;
+mod expiry;
 mod losses;
 mod read;
 mod shared_counts;

@@ -4,6 +4,7 @@
 
 mod accepting;
 mod cold_epochs;
+mod expiry;
 mod floor;
 mod holes;
 mod listings;

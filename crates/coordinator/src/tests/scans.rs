@@ -116,7 +116,7 @@ async fn what_an_older_node_takes_is_taken_before_all_have_agreed_to_keep_ids() 
     }
 }
 
-fn meter_query(aggregate: Aggregate) -> MeterQuery {
+pub(super) fn meter_query(aggregate: Aggregate) -> MeterQuery {
     let page = PageOf {
         tenants: Vec::new(),
         meter: "m".to_owned(),

@@ -41,7 +41,7 @@ use crate::route_table::RouteTable;
         (name = "items", description = "Post items and events, and look up an item"),
         (name = "counts", description = "Counts of tenants"),
         (name = "meters", description = "Post readings, and read their sums"),
-        (name = "taking back", description = "Void ids and erase tenants, with the scope delete"),
+        (name = "taking back", description = "Void ids, erase tenants and expire readings"),
         (name = "operation", description = "State of the service"),
     ),
 )]
@@ -142,9 +142,9 @@ mod tests {
     use crate::api::ids::items::ITEMS_ROUTE;
     use crate::request::params::{
         ALL_METER_PARAMS, ALL_METERS_PARAMS, ALL_USAGE_PARAMS, BY_ID_PARAMS, COHORTS_PARAMS,
-        COUNT_PARAMS, COUNTS_PARAMS, ERASE_PARAMS, EVENTS_PARAMS, ITEM_PARAMS, LIST_PARAMS,
-        METER_PARAMS, METER_TOTAL_PARAMS, POST_PARAMS, PURGE_PARAMS, READINGS_PARAMS, READY_PARAMS,
-        TENANTS_PARAMS, USAGE_PARAMS,
+        COUNT_PARAMS, COUNTS_PARAMS, ERASE_PARAMS, EVENTS_PARAMS, EXPIRE_PARAMS, ITEM_PARAMS,
+        LIST_PARAMS, METER_PARAMS, METER_TOTAL_PARAMS, POST_PARAMS, PURGE_PARAMS, READINGS_PARAMS,
+        READY_PARAMS, TENANTS_PARAMS, USAGE_PARAMS,
     };
 
     fn description() -> Value {
@@ -209,7 +209,7 @@ mod tests {
                 .is_some_and(|version| version.starts_with("3.1"))
         );
         let paths = description["paths"].as_object().expect("paths");
-        assert_eq!(paths.len(), 39);
+        assert_eq!(paths.len(), 40);
         assert!(
             [ITEMS_ROUTE, EVENTS_ROUTE, counts::COUNT_ROUTE]
                 .iter()
@@ -259,6 +259,8 @@ mod tests {
                 "/items/{tenant}/count" => COUNT_PARAMS,
                 "/items/{tenant}/ids/{id}" if method == "get" => ITEM_PARAMS,
                 "/tenants/{tenant}" | "/tenants/growing" if method == "delete" => ERASE_PARAMS,
+                "/expire" if method == "post" => EXPIRE_PARAMS,
+                "/expire" => COUNT_PARAMS,
                 "/purge" => PURGE_PARAMS,
                 "/counts" => COUNTS_PARAMS,
                 "/tenants" => TENANTS_PARAMS,

@@ -11,7 +11,7 @@
 //! | `ids` | items, events, voids, counts and usage |
 //! | `metering` | readings and meters |
 //! | `spend` | readings with limits |
-//! | `operation` | health, metrics, cluster state, erasure and purges |
+//! | `operation` | health, metrics, cluster state, erasure, expiry and purges |
 //! | `by_query`, `docs` | the aliases under `/tenant`, and the API page |
 
 mod by_query;
@@ -31,7 +31,7 @@ use utoipa_axum::routes;
 
 use self::ids::{cohorts, counts, events, items, tenants, usage, voids};
 use self::metering::{meter_total, meters, reading_list, reading_lookup, readings};
-use self::operation::{counters, erasure, flagged, growth, health, purge};
+use self::operation::{counters, erasure, expiry, flagged, growth, health, purge};
 use crate::app::App;
 use crate::request::grant::Needed;
 use crate::route_table::{Fast, RouteTable};
@@ -78,6 +78,8 @@ pub(crate) fn public_routes() -> RouteTable<Arc<App>> {
         .described(delete, routes!(erasure::reopen_tenant))
         .described(delete, routes!(by_query::erase_by_query))
         .described(delete, routes!(by_query::reopen_by_query))
+        .described(delete, routes!(expiry::post_expire))
+        .described(read, routes!(expiry::get_expire))
         .described(delete, routes!(purge::post_purge))
         .described(delete, routes!(purge::get_purge))
         .described(metrics, routes!(counters::get_counters))

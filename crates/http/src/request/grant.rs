@@ -190,6 +190,16 @@ impl Grant {
         self.key().filter(|key| key.is_restricted())
     }
 
+    /// Rejects a key that is only for some tenants, because `action` concerns all tenants.
+    pub(crate) fn check_unrestricted(&self, action: &str) -> Result<(), Problem> {
+        match self.restricted() {
+            None => Ok(()),
+            Some(_) => Err(Problem::forbidden(format!(
+                "The key is only for some tenants, and {action} concerns all of them."
+            ))),
+        }
+    }
+
     /// Checks that the request may access a tenant, and parses the name.
     pub(crate) fn tenant(&self, name: &str) -> Result<TenantName, Problem> {
         self.check(name)?;

@@ -103,6 +103,8 @@ pub(crate) const METER_TOTAL_PARAMS: &[&str] = &[
     "consistency",
     "timeout_ms",
 ];
+/// The parameters of `POST /expire`.
+pub(crate) const EXPIRE_PARAMS: &[&str] = &["before", "tz", "dry_run"];
 /// The parameters of `/purge`.
 pub(crate) const PURGE_PARAMS: &[&str] = &["readings"];
 /// The parameters of `GET /meters`.

@@ -13,8 +13,10 @@ use crate::api::metering::meter_reads::older_format;
 use crate::api::openapi_types::KeyProblems;
 use crate::app::App;
 use crate::connection::tls::Certificate;
+use crate::error::utc_or_null;
 use crate::response::{Whole, json};
 use headcount_coordinator::{CounterInfo, Moving};
+use headcount_model::Horizon;
 use headcount_rpc::Status;
 use headcount_runtime::clock::now_ms;
 
@@ -42,6 +44,13 @@ pub(crate) struct CountersAnswer {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     older_format: Option<String>,
+    /// The greatest horizon of the counters that answer, in UTC; absent if none has one.
+    #[serde(
+        skip_serializing_if = "Horizon::is_none",
+        serialize_with = "utc_or_null"
+    )]
+    #[schema(required = false, value_type = String, format = DateTime)]
+    expired_before: Horizon,
     /// The coordinator that decides a cluster's spends; absent while none holds the lock.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
@@ -165,6 +174,13 @@ pub(crate) struct CounterAnswer {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     readings: Option<u64>,
+    /// The instant before which the counter's readings have expired, in UTC; absent if none.
+    #[serde(
+        skip_serializing_if = "Horizon::is_none",
+        serialize_with = "utc_or_null"
+    )]
+    #[schema(required = false, value_type = String, format = DateTime)]
+    expired_before: Horizon,
     /// The number of changes to stored readings since the counter started: a greater revision,
     /// another meter, an earlier time or a void. Release 0.5 and older count them as duplicates.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -304,7 +320,12 @@ pub(crate) async fn get_counters(State(app): State<Arc<App>>) -> Whole {
         caveat: app.caveat.map(str::to_owned),
         ..CounterAnswer::from(counter)
     };
+    let statuses = counters
+        .iter()
+        .filter_map(|counter| counter.status.as_ref().ok());
+    let horizon = statuses.map(|status| status.horizon).max();
     json(&CountersAnswer {
+        expired_before: horizon.unwrap_or_default(),
         last_backup_ms: app.last_backup_ms(&counters),
         wrong_clock: clock::check()
             .err()
@@ -370,6 +391,7 @@ impl CounterAnswer {
         self.tenants = Some(status.tenants);
         self.items = Some(status.items);
         self.readings = status.readings;
+        self.expired_before = status.horizon;
         self.corrections = status.corrections;
         self.disk_free_bytes = status.disk_free_bytes;
         self.duplicates = Some(status.duplicates);

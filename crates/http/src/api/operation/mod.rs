@@ -1,9 +1,10 @@
-//! The routes for operators: health, metrics, cluster state, loss acceptance, erasure and purges.
+//! The routes for operators: health, metrics, cluster state, loss acceptance, and deletion.
 //!
 //! Invariant: no route here adds items or readings.
 
 pub(crate) mod counters;
 pub(crate) mod erasure;
+pub(crate) mod expiry;
 pub(crate) mod flagged;
 pub(crate) mod gauges;
 pub(crate) mod growth;

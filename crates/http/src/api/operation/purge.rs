@@ -23,9 +23,9 @@ use headcount_model::Partition;
 #[into_params(parameter_in = Query)]
 #[expect(dead_code, reason = "used only for the OpenAPI description")]
 struct PurgeParams {
-    /// If `true`, the purge also removes voided readings, and versions that count in no meter. Pass
-    /// the parameter to `GET /purge` too, so that a counter that restarted during the purge is
-    /// reported.
+    /// If `true`, the purge also removes voided and expired readings, and versions that count in no
+    /// meter. Pass the parameter to `GET /purge` too, so that a counter that restarted during the
+    /// purge is reported.
     #[param(nullable = false)]
     readings: Option<bool>,
 }
@@ -83,7 +83,7 @@ pub(crate) async fn post_purge(
     grant: Grant,
     query: QueryParams,
 ) -> Result<Whole, Problem> {
-    check_unrestricted(&grant)?;
+    grant.check_unrestricted("a purge")?;
     query.only(PURGE_PARAMS)?;
     let (readings, coordinator) = (query.flag("readings")?, &app.coordinator);
     let begun = if readings {
@@ -118,7 +118,7 @@ pub(crate) async fn get_purge(
     grant: Grant,
     query: QueryParams,
 ) -> Result<Whole, Problem> {
-    check_unrestricted(&grant)?;
+    grant.check_unrestricted("a purge")?;
     let (readings, mut counters) = (
         query.flag("readings")?,
         app.coordinator.purge_progress().await,
@@ -130,15 +130,6 @@ pub(crate) async fn get_purge(
         }
     }
     Ok(answer(counters))
-}
-
-fn check_unrestricted(grant: &Grant) -> Result<(), Problem> {
-    match grant.restricted() {
-        None => Ok(()),
-        Some(_) => Err(Problem::forbidden(
-            "The key is only for some tenants, and a purge concerns all of them.",
-        )),
-    }
 }
 
 fn answer(counters: Vec<CounterPurge>) -> Whole {
