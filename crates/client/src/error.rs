@@ -27,6 +27,11 @@ const SCAN_TOO_LARGE: &str = "The scan is too large. ";
 const OLDER_COUNTER_TYPE: &str = "urn:headcount:problem:older-counter";
 const OLDER_COUNTER: &str = " (older-counter)";
 
+/// The type of the problem that refuses an expired period.
+const EXPIRED_TYPE: &str = "urn:headcount:problem:expired";
+/// Appended to the detail of that problem, followed by the horizon and a closing parenthesis.
+const EXPIRED_BEFORE: &str = " (expired before ";
+
 /// How the type of each problem of a coordinator begins.
 pub(super) const TYPE_PREFIX: &str = "urn:headcount:problem:";
 /// What this client adds to the detail of another server's refusal, likewise.
@@ -144,6 +149,27 @@ impl ClientError {
         matches!(self, Self::Unavailable { detail, .. } if detail.contains(OLDER_COUNTER))
     }
 
+    /// Whether a read or a spend was refused with 410, because its period begins before the
+    /// horizon. Such a request is never retried.
+    #[must_use]
+    pub fn is_expired(&self) -> bool {
+        self.expired_before().is_some()
+    }
+
+    /// The horizon (RFC 3339, UTC), if the period [has expired](Self::is_expired). This is the
+    /// earliest `from` that the service answers.
+    #[must_use]
+    pub fn expired_before(&self) -> Option<&str> {
+        match self {
+            Self::Refused {
+                status: 410,
+                detail,
+                ..
+            } => detail.rsplit_once(EXPIRED_BEFORE)?.1.strip_suffix(')'),
+            _ => None,
+        }
+    }
+
     /// Adds to the `detail` of a refusal what the user of a command can do about it. A node can
     /// only name the header that it misses.
     #[must_use]
@@ -190,6 +216,8 @@ struct Problem {
     errors: Vec<ItemError>,
     #[serde(default)]
     request_id: Option<String>,
+    #[serde(default)]
+    expired_before: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -217,6 +245,7 @@ pub(super) fn refusal(status: u16, reason: &str, headers: &HeaderMap, body: &[u8
         detail: reason.to_owned(),
         errors: Vec::new(),
         request_id: None,
+        expired_before: None,
     });
     let mut detail = match problem.request_id {
         Some(id) => format!("{} (request {id})", problem.detail),
@@ -226,6 +255,10 @@ pub(super) fn refusal(status: u16, reason: &str, headers: &HeaderMap, body: &[u8
         detail.insert_str(0, SCAN_TOO_LARGE);
     } else if problem.kind.as_deref() == Some(OLDER_COUNTER_TYPE) {
         detail += OLDER_COUNTER;
+    } else if problem.kind.as_deref() == Some(EXPIRED_TYPE)
+        && let Some(horizon) = &problem.expired_before
+    {
+        detail.extend([EXPIRED_BEFORE, horizon, ")"]);
     }
     let is_reopening = problem.kind.as_deref() == Some(REOPENING_TYPE);
     if status >= 500 || TRY_AGAIN.contains(&status) || is_reopening {
@@ -320,6 +353,21 @@ mod tests {
             let body = serde_json::json!({"type": kind, "detail": "No.", "code": code}).to_string();
             let error = refusal(401, "", &HeaderMap::new(), body.as_bytes());
             assert_eq!(error.to_string().contains("HEADCOUNT_KEY"), advises_a_key);
+        }
+    }
+
+    #[test]
+    fn only_a_coordinators_410_has_a_horizon() {
+        let horizon = "2025-06-01T00:00:00Z";
+        for (kind, expected) in [(EXPIRED_TYPE, Some(horizon)), ("about:blank", None)] {
+            let body = serde_json::json!({
+                "type": kind, "detail": "No (expired before long)", "expired_before": horizon,
+                "request_id": "7",
+            });
+            let error = refusal(410, "Gone", &HeaderMap::new(), body.to_string().as_bytes());
+            assert_eq!(error.expired_before(), expected);
+            assert_eq!(error.is_foreign(), !error.is_expired());
+            assert!(!error.is_retryable());
         }
     }
 

@@ -16,6 +16,7 @@ mod public;
 mod rankings;
 mod reading;
 mod reading_list;
+mod retention;
 mod retries;
 mod route;
 mod spend;
@@ -34,7 +35,7 @@ pub use meters::{
     MeterBucket, MeterGroup, MeterNames, MeterPage, MeterRequest, MeterTenants, MeterUsage,
 };
 pub use node_url::{NodeUrl, build_client};
-pub use post::{FailedPost, Misses, PostOutcome};
+pub use post::{FailedPost, Misses, PostOutcome, ReadingsOutcome};
 pub use public::{
     CounterFigures, CounterStatus, CountsRequest, Growth, HealthCheck, Nodes, PublicClient,
     SpendLockHolder, TenantCount, TenantGrowth,
@@ -42,6 +43,7 @@ pub use public::{
 pub use rankings::{MeterTotal, Ranking};
 pub use reading::Reading;
 pub use reading_list::{ListedReading, ReadingsPage, ReadingsRequest};
+pub use retention::Horizon;
 pub use retries::Retries;
 pub use spend::{Limit, LimitState, SpendError, SpendOutcome};
 pub use taking_back::{CounterPurge, ErasurePreview, PurgeStatus};

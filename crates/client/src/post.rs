@@ -46,6 +46,17 @@ pub struct Misses {
     pub outranked: u64,
 }
 
+/// The outcome of a post of readings, with the counts that [`PostOutcome`] lacks.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ReadingsOutcome {
+    /// The counts that every post has.
+    pub post: PostOutcome,
+    /// How many accepted readings are dated before the horizon, and so count in no period. Known
+    /// whenever [`PostOutcome::misses`] is.
+    pub expired: Option<u64>,
+}
+
 /// A post that was not acknowledged.
 #[derive(Debug)]
 pub struct FailedPost {
@@ -64,8 +75,24 @@ struct Accepted {
     voided: u64,
     #[serde(default)]
     outranked: u64,
+    expired: Option<u64>,
     #[serde(default)]
     errors: Vec<ItemError>,
+}
+
+impl Accepted {
+    fn outcome(self) -> PostOutcome {
+        PostOutcome {
+            accepted: self.accepted,
+            new: self.new,
+            misses: self.conflicting.map(|conflicting| Misses {
+                conflicting,
+                voided: self.voided,
+                outranked: self.outranked,
+            }),
+            item_errors: by_index(self.errors),
+        }
+    }
 }
 
 impl PublicClient {
@@ -117,7 +144,24 @@ impl PublicClient {
         body: Bytes,
         partial: bool,
     ) -> Result<PostOutcome, FailedPost> {
-        self.post_of_readings("readings", body, partial).await
+        Ok(self.post_readings_detailed(body, partial).await?.post)
+    }
+
+    /// Like [`Self::post_readings`], and also reports how many readings had expired.
+    ///
+    /// # Errors
+    /// As for [`Self::post_readings`].
+    pub async fn post_readings_detailed(
+        &self,
+        body: Bytes,
+        partial: bool,
+    ) -> Result<ReadingsOutcome, FailedPost> {
+        let accepted = self.post_of_readings("readings", body, partial).await?;
+        Ok(ReadingsOutcome {
+            // A service that counts misses omits a count of 0.
+            expired: accepted.expired.or(accepted.conflicting.and(Some(0))),
+            post: accepted.outcome(),
+        })
     }
 
     /// Takes the readings with the ids of items in NDJSON out of all meters, for ever.
@@ -129,7 +173,8 @@ impl PublicClient {
         body: Bytes,
         partial: bool,
     ) -> Result<PostOutcome, FailedPost> {
-        self.post_of_readings("readings/voids", body, partial).await
+        let posted = self.post_of_readings("readings/voids", body, partial).await;
+        posted.map(Accepted::outcome)
     }
 
     async fn post_of_readings(
@@ -137,12 +182,12 @@ impl PublicClient {
         path: &str,
         body: Bytes,
         partial: bool,
-    ) -> Result<PostOutcome, FailedPost> {
+    ) -> Result<Accepted, FailedPost> {
         let url = endpoint(&self.base, path).map_err(|error| FailedPost {
             error,
             may_count: false,
         })?;
-        let posted = self.post_to(url, body, partial).await;
+        let posted = self.send_post(url, body, partial).await;
         posted.map_err(|failed| FailedPost {
             error: explain(path, failed.error),
             ..failed
@@ -155,6 +200,15 @@ impl PublicClient {
         body: Bytes,
         partial: bool,
     ) -> Result<PostOutcome, FailedPost> {
+        Ok(self.send_post(url, body, partial).await?.outcome())
+    }
+
+    async fn send_post(
+        &self,
+        url: Url,
+        body: Bytes,
+        partial: bool,
+    ) -> Result<Accepted, FailedPost> {
         let request = self.http.post(url).body(body);
         let mut request = request.header(CONTENT_TYPE, "application/x-ndjson");
         if partial {
@@ -164,19 +218,9 @@ impl PublicClient {
             may_count: !error.is_connect(),
             error: no_answer(&error),
         })?;
-        let accepted: Accepted = answer.decode().map_err(|error| FailedPost {
+        answer.decode().map_err(|error| FailedPost {
             may_count: may_count(&answer),
             error,
-        })?;
-        Ok(PostOutcome {
-            accepted: accepted.accepted,
-            new: accepted.new,
-            misses: accepted.conflicting.map(|conflicting| Misses {
-                conflicting,
-                voided: accepted.voided,
-                outranked: accepted.outranked,
-            }),
-            item_errors: by_index(accepted.errors),
         })
     }
 }

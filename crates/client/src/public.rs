@@ -192,6 +192,9 @@ pub struct Nodes {
     /// The coordinator that decides a cluster's spends, while one holds the lock.
     #[serde(default)]
     pub spend_lock: Option<SpendLockHolder>,
+    /// The latest horizon of any counter (RFC 3339, UTC), if readings have expired.
+    #[serde(default)]
+    pub expired_before: Option<String>,
     /// Further figures for each of `counters`, in the same order.
     #[serde(skip)]
     pub figures: Vec<CounterFigures>,

@@ -71,6 +71,8 @@ pub struct ReadingsPage {
     pub erased: bool,
     /// Why the period may not be the one that was meant.
     pub warnings: Vec<String>,
+    /// The horizon, at which a list without `from` begins if readings have expired.
+    pub expired_before: Option<String>,
     body: String,
     /// Where the entries are in `body`.
     entries: Vec<Range<usize>>,
@@ -89,6 +91,7 @@ pub(super) struct Listed<E> {
     erased: bool,
     #[serde(default)]
     pub warnings: Vec<String>,
+    pub expired_before: Option<String>,
 }
 
 impl<E> Listed<E> {
@@ -142,6 +145,7 @@ impl ReadingsPage {
             missing_partitions: listed.missing_partitions,
             erased: listed.erased,
             warnings: listed.warnings,
+            expired_before: listed.expired_before,
             body,
         })
     }

@@ -22,6 +22,9 @@ const NEEDS_WINDOWS: &str = "the release of the service has no rolling windows y
                              service";
 const NEEDS_TOTALS: &str = "the release of the service has no totals yet, so upgrade the service; \
                             or the URL is not a coordinator's, or a proxy hides the path";
+const NEEDS_RETENTION: &str = "the release of the service can't expire readings yet, so upgrade \
+                               the service; or the URL is not a coordinator's, or a proxy hides \
+                               the path";
 const NEEDS_RANKINGS: &str =
     "the release of the service has no rankings yet, so upgrade the service";
 /// How a release without rankings begins to refuse one.
@@ -143,6 +146,7 @@ pub(super) fn explain(target: &str, mut error: ClientError) -> ClientError {
                 | ["items", _, "readings" | "meters", ..]
                 | ["tenant", "reading" | "meter" | "meters"] => NEEDS_METERS.clone_into(detail),
                 ["items", _, "cohorts"] | ["tenant", "cohorts"] => NEEDS_COHORTS.clone_into(detail),
+                ["expire"] => NEEDS_RETENTION.clone_into(detail),
                 ["tenant", ..] => NEEDS_UPGRADE.clone_into(detail),
                 _ => {}
             }

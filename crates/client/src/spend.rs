@@ -20,7 +20,8 @@ const MAY_COUNT: &str = "; the reading may count, so repeat the spend or void it
 /// The greatest amount that a [spend](crate::Client::spend) may raise a tenant's total to.
 ///
 /// The spend's reading must count in the total: it has the meter, lies in the period, and matches
-/// the filters. Without a period, the limit covers all time.
+/// the filters. Without a period, the limit covers all time, which is refused once readings have
+/// [expired](SpendError::expired_before).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[must_use]
 pub struct Limit {
@@ -146,6 +147,15 @@ pub struct SpendError {
     pub may_count: bool,
     /// The reading, with its time if it is valid.
     pub reading: Box<Reading>,
+}
+
+impl SpendError {
+    /// The horizon, if a limit begins earlier or has no [`from`](Limit::from); see
+    /// [`ClientError::expired_before`].
+    #[must_use]
+    pub fn expired_before(&self) -> Option<&str> {
+        self.error.expired_before()
+    }
 }
 
 /// The body of a 200.

@@ -18,8 +18,11 @@ use crate::usage::Query;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ReadingLookup {
-    /// By meter. It is empty if the id is unknown or voided.
+    /// By meter. It is empty if the id is unknown, voided or wholly expired.
     pub meters: BTreeMap<String, MeterValue>,
+    /// The revision of each meter whose amount has expired. Only a greater revision counts again.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub expired: BTreeMap<String, u64>,
     /// Whether the id is voided, and so never counts.
     pub voided: bool,
     /// Whether its tenant is erased.

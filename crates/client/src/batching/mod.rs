@@ -8,6 +8,7 @@ mod queue;
 mod rankings;
 mod reading_list;
 mod reads;
+mod retention;
 mod session;
 mod spend;
 mod taking_back;

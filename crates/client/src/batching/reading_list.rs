@@ -35,6 +35,7 @@ impl Client {
             cursor: None,
             is_done: false,
             warnings: Vec::new(),
+            expired_before: None,
         }
     }
 }
@@ -49,6 +50,7 @@ pub struct ReadingPages {
     cursor: Option<String>,
     is_done: bool,
     warnings: Vec<String>,
+    expired_before: Option<String>,
 }
 
 impl ReadingPages {
@@ -56,6 +58,12 @@ impl ReadingPages {
     #[must_use]
     pub fn warnings(&self) -> &[String] {
         &self.warnings
+    }
+
+    /// The horizon as of the last page read, if the list has no `from` and readings have expired.
+    #[must_use]
+    pub fn expired_before(&self) -> Option<&str> {
+        self.expired_before.as_deref()
     }
 
     /// Returns the next readings, at least one, or `None` after the last.
@@ -78,6 +86,7 @@ impl ReadingPages {
             let page: Listed<ListedReading> = decode(&answer)?;
             page.check(&self.tenant, cursor)?;
             self.warnings = page.warnings;
+            self.expired_before = page.expired_before;
             if !page.exact {
                 return Err(ReadError::Inexact(page.readings));
             }

@@ -191,3 +191,14 @@ pub enum ReadError<T> {
     #[error("no exact answer within the deadline")]
     Deadline,
 }
+
+impl<T> ReadError<T> {
+    /// The horizon, if the period begins earlier; see [`ClientError::expired_before`].
+    #[must_use]
+    pub fn expired_before(&self) -> Option<&str> {
+        match self {
+            Self::Request(error) => error.expired_before(),
+            _ => None,
+        }
+    }
+}

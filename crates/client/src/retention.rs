@@ -1,0 +1,79 @@
+//! Reads and raises the horizon, before which readings have expired.
+//!
+//! Invariant: each request is safe to repeat, because the horizon only rises.
+
+use serde::Deserialize;
+
+use super::error::ClientError;
+use super::public::{PublicClient, endpoint};
+use super::route::explain;
+
+pub(super) const PATH: &str = "expire";
+
+/// The horizon of a service, as `GET /expire` reports it.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct Horizon {
+    /// Readings dated before this instant (RFC 3339, UTC) have expired. `None` if nothing has.
+    pub expired_before: Option<String>,
+    /// Whether the answer includes every acknowledged expiry. If not, the horizon may be later.
+    pub exact: bool,
+}
+
+#[derive(Deserialize)]
+struct Raised {
+    expired_before: String,
+}
+
+impl PublicClient {
+    /// Returns the horizon, by a strong read. A release without retention has no horizon.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn horizon(&self) -> Result<Horizon, ClientError> {
+        let get = self.http.get(endpoint(&self.base, PATH)?);
+        match self.ask(get.query(&[("consistency", "strong")])).await {
+            Err(ClientError::Refused { status: 404, .. }) => Ok(Horizon {
+                expired_before: None,
+                exact: true,
+            }),
+            answer => answer,
+        }
+    }
+
+    /// Permanently expires all tenants' readings dated before `before`: a time with an offset, or a
+    /// date in the zone `tz`. Returns the resulting horizon, which never falls.
+    ///
+    /// Unlike `headcount expire`, this checks neither the amounts nor prepaid balances. The data
+    /// stays on disk until a [purge](Self::begin_readings_purge).
+    ///
+    /// # Errors
+    /// [`ClientError`]. After a retryable error the horizon may have risen: repeat the call.
+    pub async fn expire(&self, before: &str, tz: Option<&str>) -> Result<String, ClientError> {
+        self.post_expiry(&[("before", Some(before)), ("tz", tz)])
+            .await
+    }
+
+    /// Returns the horizon that [`Self::expire`] would result in, and changes nothing.
+    ///
+    /// # Errors
+    /// [`ClientError`]; also if the service would refuse the key or the date.
+    pub async fn preview_expiry(
+        &self,
+        before: &str,
+        tz: Option<&str>,
+    ) -> Result<String, ClientError> {
+        let query = [
+            ("dry_run", Some("true")),
+            ("before", Some(before)),
+            ("tz", tz),
+        ];
+        self.post_expiry(&query).await
+    }
+
+    async fn post_expiry(&self, query: &[(&str, Option<&str>)]) -> Result<String, ClientError> {
+        let post = self.http.post(endpoint(&self.base, PATH)?).query(query);
+        let raised = self.ask::<Raised>(post).await;
+        Ok(raised.map_err(|error| explain(PATH, error))?.expired_before)
+    }
+}
