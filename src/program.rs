@@ -113,6 +113,7 @@ async fn execute(command: Command, format: ErrorFormat) -> ExitCode {
             Err(error) => failed(&error, format, error.exit_status()),
         },
         Command::Erase(args) => asked(cli::erase(&args).await, format),
+        Command::Expire(args) => asked(cli::expire(&args).await, format),
         Command::Purge(args) => asked(cli::purge(&args).await, format),
         Command::Bench(args) => bench(&args, format).await,
         Command::Verify(store) => asked(cli::verify(&store), format),

@@ -20,7 +20,7 @@ use super::operator_args::{
 use super::placement::PlacementCommand;
 use super::readings::ReadingsArgs;
 use super::spend::SpendArgs;
-use super::taking_back::{EraseArgs, PurgeArgs, VoidArgs};
+use super::taking_back::{EraseArgs, ExpireArgs, PurgeArgs, VoidArgs};
 use super::usage::{CohortsArgs, UsageArgs};
 use crate::config::{CoordinatorArgs, CounterArgs, InvalidSetting, ServeArgs, StoreArgs};
 
@@ -273,6 +273,16 @@ Count a list of ids for one tenant:
     /// is no longer listed, and posts to it are rejected. On a single node, --reopen makes the name
     /// usable again; in a cluster the name can never be reused. The API key needs the delete scope.
     Erase(EraseArgs),
+    /// Permanently delete all tenants' readings before a date; safe to run again.
+    ///
+    /// Shows how many amounts expire and stay, asks for confirmation, raises the service's horizon,
+    /// and purges while posts continue. Periods that begin before the horizon are then refused. An
+    /// expired reading leaves a small stub, so a retry still never counts. Items and events stay.
+    ///
+    /// The service does not know your books, so close and finalize the old periods first. The exit
+    /// status is 0 only if all counters have purged. The API key needs the delete and read scopes
+    /// for all tenants.
+    Expire(ExpireArgs),
     /// Remove the data of erased tenants, and optionally voided readings, from disk now.
     ///
     /// Every counter rewrites the affected files while the service keeps running. The exit status

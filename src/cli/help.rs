@@ -10,7 +10,7 @@ const GROUPS: [(&str, &str); 5] = [
     ("Run", "serve demo coordinator counter"),
     (
         "Count",
-        "add load spend count usage cohorts readings close tenants export void erase purge",
+        "add load spend count usage cohorts readings close tenants export void erase expire purge",
     ),
     (
         "Operate",

@@ -201,7 +201,7 @@ pub struct CommonArgs {
           value_parser = time("ms", MS..=HOUR))]
     pub drain_timeout_ms: Duration,
     /// Audit log file. Gets a JSON line for each request made with an admin key, and for each void,
-    /// erasure, reopening, purge, backup and accepted loss.
+    /// erasure, reopening, expiry, purge, backup and accepted loss.
     #[arg(long, env, value_name = "FILE", default_value = "",
           value_parser = optional(values::path))]
     pub audit_file: Maybe<PathBuf>,

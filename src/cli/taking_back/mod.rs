@@ -1,11 +1,14 @@
-//! The commands that take back: `void`, `erase` and `purge`.
+//! The commands that take back: `void`, `erase`, `expire` and `purge`.
 //!
 //! Invariant: the exit status is 0 only if the service acknowledged all that was asked for.
 
 mod erase;
+mod expire;
+mod progress;
 mod purge;
 mod void;
 
 pub use erase::{EraseArgs, EraseError, erase};
+pub use expire::{ExpireArgs, ExpireError, expire};
 pub use purge::{PurgeArgs, PurgeError, purge};
 pub use void::{VoidArgs, VoidError, void};

@@ -3,13 +3,13 @@
 //! Invariant: a counter has purged only if it began, and then ended without a problem. A later
 //! answer does not clear a problem, because it may tell of an earlier purge.
 
-use std::io::IsTerminal;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Args;
-use indicatif::{HumanCount, ProgressBar};
+use indicatif::HumanCount;
 use thiserror::Error;
 
+use super::progress::Progress;
 use crate::cli::print::{print, print_error};
 use crate::cli::retry::{RetryArgs, remedy, retried};
 use crate::cli::{KeyArgs, UrlArgs};
@@ -18,8 +18,6 @@ use headcount_client::{ClientError, CounterPurge, PublicClient};
 /// The first pause between requests for the progress; it doubles.
 const POLL_MIN: Duration = Duration::from_millis(20);
 const POLL_MAX: Duration = Duration::from_secs(1);
-/// Interval between lines of progress without a terminal.
-const NOTICE_EVERY: Duration = Duration::from_secs(10);
 /// Part of the problem of a store whose purge lacks space.
 const NO_ROOM: &str = "it lacks about";
 
@@ -65,20 +63,31 @@ pub enum PurgeError {
     },
 }
 
+/// What to purge, and how long to retry.
+#[derive(Clone, Copy)]
+pub(super) struct Purge {
+    pub readings: bool,
+    pub retry: RetryArgs,
+}
+
 /// Begins a purge, and shows its progress until it ends. Returns whether the result was written.
 ///
 /// # Errors
 /// A counter did not purge, or that is not known.
 pub async fn purge(args: &PurgeArgs) -> Result<bool, PurgeError> {
     let client = PublicClient::new(&args.node.url)?.with_key(&args.key.key)?;
-    let progress = if std::io::stderr().is_terminal() {
-        ProgressBar::new_spinner()
+    let (readings, retry) = (args.readings, args.retry);
+    purge_all(&client, Purge { readings, retry }).await?;
+    Ok(print(if args.readings {
+        PURGED_READINGS
     } else {
-        ProgressBar::hidden()
-    };
-    let counters = follow_rounds(&client, args, &progress).await;
-    progress.finish_and_clear();
-    let counters = counters?;
+        PURGED_TENANTS
+    }))
+}
+
+/// Lets every counter purge, shows the progress, and names the counters that failed.
+pub(super) async fn purge_all(client: &PublicClient, args: Purge) -> Result<(), PurgeError> {
+    let counters = follow_rounds(client, args).await?;
     let (stores, mut purged) = (counters.len(), 0);
     for counter in counters {
         let name = match counter.partition {
@@ -93,23 +102,18 @@ pub async fn purge(args: &PurgeArgs) -> Result<bool, PurgeError> {
     if purged < stores || stores == 0 {
         return Err(PurgeError::Incomplete { purged, stores });
     }
-    Ok(print(if args.readings {
-        PURGED_READINGS
-    } else {
-        PURGED_TENANTS
-    }))
+    Ok(())
 }
 
 /// Purges again as long as fewer partitions lack space: they may share a disk with others that have
 /// freed some since.
 async fn follow_rounds(
     client: &PublicClient,
-    args: &PurgeArgs,
-    progress: &ProgressBar,
+    args: Purge,
 ) -> Result<Vec<CounterPurge>, ClientError> {
     let mut lacked = usize::MAX;
     loop {
-        let counters = follow(client, args, progress).await?;
+        let counters = follow(client, args).await?;
         let lacking = counters
             .iter()
             .filter(|counter| lacks_space(counter))
@@ -127,12 +131,8 @@ fn lacks_space(counter: &CounterPurge) -> bool {
 }
 
 /// Returns how the purge ended at each counter.
-async fn follow(
-    client: &PublicClient,
-    args: &PurgeArgs,
-    progress: &ProgressBar,
-) -> Result<Vec<CounterPurge>, ClientError> {
-    progress.set_message("waiting for the counters to begin");
+async fn follow(client: &PublicClient, args: Purge) -> Result<Vec<CounterPurge>, ClientError> {
+    let progress = Progress::new("waiting for the counters to begin");
     let begin = async || {
         if args.readings {
             client.begin_readings_purge().await
@@ -148,19 +148,14 @@ async fn follow(
         }
     };
     let begun = retried(args.retry, print_error, begin).await?;
-    let (mut counters, mut pause, mut noticed_at) = (begun.counters, POLL_MIN, None::<Instant>);
+    let (mut counters, mut pause) = (begun.counters, POLL_MIN);
     while counters.iter().any(is_purging) {
         let purging = counters.iter().filter(|counter| is_purging(counter));
         let text = match purging.fold(0, |sum, counter| counter.keys_left.saturating_add(sum)) {
             0 => "purging".to_owned(),
             keys => format!("purging: {} keys left to read", HumanCount(keys)),
         };
-        if progress.is_hidden() && noticed_at.is_none_or(|at| at.elapsed() >= NOTICE_EVERY) {
-            noticed_at = Some(Instant::now());
-            print_error(&text);
-        }
-        progress.set_message(text);
-        progress.tick();
+        progress.show(text);
         tokio::time::sleep(pause).await;
         pause = POLL_MAX.min(2 * pause);
         let now = retried(args.retry, print_error, &status).await?;

@@ -27,6 +27,7 @@ use self::meter::MeterReport;
 pub(super) use self::meter::{ERASED_READINGS, NO_TENANTS, names, unknown_name};
 pub(super) use self::meter_table::with_commas;
 use self::pager::print_pages;
+pub(super) use self::pager::read_shrinking;
 pub(super) use self::table::date;
 use super::export::progress_bar;
 use super::retry::remedy;

@@ -11,7 +11,7 @@ use indicatif::ProgressBar;
 use super::output::Output;
 use super::{UsageArgs, UsageError};
 use crate::cli::print::print;
-use crate::cli::retry::{Retry, warn};
+use crate::cli::retry::{Retry, RetryArgs, warn};
 
 /// By how much a page shrinks if the service can't scan it.
 const PAGE_DIVISOR: usize = 10;
@@ -62,9 +62,10 @@ pub(super) async fn print_pages<R: Report>(
     let mut output = Output::new(args);
     let (mut cursor, mut limit) = (None::<String>, R::LIMIT_MAX);
     let (mut exact, mut missing) = (true, BTreeSet::new());
+    let has_pages = args.lists_tenants() && args.top.is_none();
     loop {
         let read = async |limit| report.read(&client, cursor.as_deref(), limit).await;
-        let page = read_shrinking(args, &mut limit, tell, read).await;
+        let page = read_shrinking(args.list.retry, has_pages, &mut limit, tell, read).await;
         let page = page.map_err(|error| match output.listed {
             0 => UsageError::Client(error),
             listed => UsageError::Incomplete(listed, error),
@@ -91,19 +92,19 @@ pub(super) async fn print_pages<R: Report>(
 }
 
 /// Reads a page, with retries. Lowers `limit` around tenants with many events.
-async fn read_shrinking<T>(
-    args: &UsageArgs,
+pub(in crate::cli) async fn read_shrinking<T>(
+    retry: RetryArgs,
+    has_pages: bool,
     limit: &mut usize,
     tell: impl Fn(&str),
     read: impl AsyncFn(usize) -> Result<T, ClientError>,
 ) -> Result<T, ClientError> {
-    let mut retry = Retry::new(args.list.retry);
+    let mut retry = Retry::new(retry);
     loop {
         let error = match read(*limit).await {
             Ok(page) => return Ok(page),
             Err(error) => error,
         };
-        let has_pages = args.lists_tenants() && args.top.is_none();
         if has_pages && *limit > 1 && smaller_page_may_help(&error) {
             *limit = limit.div_ceil(PAGE_DIVISOR);
             if !error.is_retryable() {

@@ -6,6 +6,7 @@ pub(crate) mod bench;
 pub(crate) mod close;
 pub(crate) mod cohorts;
 pub(crate) mod demo;
+pub(crate) mod expire;
 pub(crate) mod export;
 pub(crate) mod guides;
 pub(crate) mod load;

@@ -1,0 +1,178 @@
+//! `headcount expire`: raises the horizon, and purges the readings before it.
+//!
+//! Invariant: the horizon that is posted is the horizon that was shown. Without `--force`, it rises
+//! only after exact reads of all meters have raised no objection.
+
+mod plan;
+mod survey;
+
+use std::io::IsTerminal;
+
+use clap::Args;
+use headcount_calendar::{Numbers, TimeError, parse_instant_ms, zone};
+use headcount_client::{ClientError, PublicClient};
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+use thiserror::Error;
+
+use self::plan::Plan;
+use self::survey::survey;
+use super::purge::{Purge, PurgeError, purge_all};
+use crate::cli::operator::confirm;
+use crate::cli::print::{print, print_aside, print_error, print_json};
+use crate::cli::retry::{RetryArgs, remedy, retried, warn};
+use crate::cli::{KeyArgs, UrlArgs};
+
+/// The arguments of `headcount expire`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+See what would expire:
+  headcount expire --before 2025-06-01 --tz Europe/Berlin --dry-run
+
+Make the old periods final, then expire their readings:
+  headcount close books --to 2026-07-01 --final-before 2025-06-01 &&
+  headcount expire --before 2025-06-01 --tz Europe/Berlin --yes")]
+pub struct ExpireArgs {
+    /// Expire the readings dated before this: a date in --tz, such as 2025-06-01, or a time with an
+    /// offset, such as 2025-06-01T00:00:00Z. Must be at least seven days ago.
+    #[arg(long, value_name = "DATE")]
+    before: String,
+    /// Time zone of --before, such as Europe/Berlin or UTC. Use the zone of your billing periods.
+    #[arg(long, value_name = "ZONE", value_parser = zone)]
+    tz: Option<TimeZone>,
+    /// Expire even if half of all amounts or more would go, if prepaid balances would be lost, or
+    /// if the API key may not read the amounts.
+    #[arg(long)]
+    force: bool,
+    /// Only show what would expire.
+    #[arg(long)]
+    dry_run: bool,
+    /// Print the dry run as a JSON object.
+    #[arg(long, requires = "dry_run")]
+    json: bool,
+    /// Do not ask for confirmation.
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    node: UrlArgs,
+    #[command(flatten)]
+    key: KeyArgs,
+    #[command(flatten)]
+    retry: RetryArgs,
+}
+
+/// Why readings were not expired, or may still be on disk.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum ExpireError {
+    /// The date has neither an offset nor a zone.
+    #[error(
+        "nothing was expired: --before needs the time zone of your billing periods, such as --tz \
+         Europe/Berlin or --tz UTC"
+    )]
+    NoZone,
+    /// A request before the expiry failed.
+    #[error("nothing was expired: {0}{remedy}", remedy = remedy(.0))]
+    Client(#[from] ClientError),
+    /// A read before the expiry was not exact.
+    #[error(
+        "nothing was expired: the service can't answer exactly; see `headcount status`, then run \
+         the command again"
+    )]
+    NotExact,
+    /// Only `--force` overrides these objections.
+    #[error("nothing was expired: {}. To expire anyway, pass --force", .0.join("; and "))]
+    NeedsForce(Vec<String>),
+    /// The new horizon was not acknowledged.
+    #[error("the expiry is unacknowledged, but may have begun: {0}{remedy}", remedy = remedy(.0))]
+    Unacknowledged(ClientError),
+    /// The horizon is durable, but not every counter has purged.
+    #[error("the readings have expired, but may still be on disk: {0}")]
+    Purge(#[from] PurgeError),
+}
+
+/// Shows what would expire, asks, raises the horizon and purges. Returns whether the expiry was
+/// confirmed, and the result written.
+///
+/// # Errors
+/// The readings have not expired, or are not purged everywhere.
+pub async fn expire(args: &ExpireArgs) -> Result<bool, ExpireError> {
+    let client = &PublicClient::new(&args.node.url)?.with_key(&args.key.key)?;
+    let plan = read_plan(client, args).await?;
+    let mut objections = plan.objections();
+    if args.json {
+        return Ok(print_json(&plan.json()));
+    } else if args.force {
+        objections.clear();
+    }
+    if args.dry_run {
+        let needs = objections
+            .iter()
+            .map(|why| format!("Needs --force: {why}.\n"));
+        let (what, needs) = (plan.text(), needs.collect::<String>());
+        return Ok(print(&format!(
+            "{what}\n{needs}Dry run: nothing was expired\n"
+        )));
+    } else if !objections.is_empty() {
+        print_aside(&plan.text());
+        return Err(ExpireError::NeedsForce(objections));
+    } else if !confirm(&plan.text(), args.yes) {
+        if !std::io::stdin().is_terminal() {
+            print_error("to expire without a terminal, pass --yes");
+        }
+        return Ok(false);
+    }
+    // Posted even if it does not rise: an interrupted expiry may have missed some partitions.
+    let shown = plan.horizon.to_string();
+    let raise = async || client.expire(&shown, None).await;
+    let raised = retried(args.retry, print_error, raise).await;
+    let horizon = raised.map_err(ExpireError::Unacknowledged)?;
+    // A closed pipe must not prevent the purge.
+    let _ = print(&format!("Readings before {horizon} have expired.\n"));
+    purge_all(
+        client,
+        Purge {
+            readings: true,
+            retry: args.retry,
+        },
+    )
+    .await?;
+    Ok(print(
+        "Purged the expired readings. Earlier backups and closings still have them.\n",
+    ))
+}
+
+async fn read_plan(client: &PublicClient, args: &ExpireArgs) -> Result<Plan, ExpireError> {
+    // The service judges the date, but its message can't name the flag.
+    if parse_instant_ms(&args.before, Numbers::Plain, args.tz.as_ref()) == Err(TimeError::NoOffset)
+    {
+        return Err(ExpireError::NoZone);
+    }
+    let tell = |text: &str| warn(text, args.json);
+    let tz = args.tz.as_ref().and_then(TimeZone::iana_name);
+    let preview = async || client.preview_expiry(&args.before, tz).await;
+    let mut plan = Plan {
+        horizon: instant(&retried(args.retry, tell, preview).await?)?,
+        current: None,
+        zone: args.tz.clone().unwrap_or(TimeZone::UTC),
+        meters: Err("the API key lacks the scope read"),
+    };
+    let current = match retried(args.retry, tell, async || client.horizon().await).await {
+        Err(ClientError::Refused { status: 403, .. }) => return Ok(plan),
+        Ok(current) if !current.exact => return Err(ExpireError::NotExact),
+        current => current?.expired_before,
+    };
+    plan.current = current.as_deref().map(instant).transpose()?;
+    plan.meters = if plan.rises() {
+        let meters = survey(client, args, plan.current, plan.horizon).await?;
+        meters.ok_or("the service has too many meters and dimensions to list")
+    } else {
+        Ok(Vec::new())
+    };
+    Ok(plan)
+}
+
+fn instant(text: &str) -> Result<Timestamp, ClientError> {
+    let invalid = |_| ClientError::Unexpected(format!("its horizon {text:?} is not a time"));
+    text.parse().map_err(invalid)
+}

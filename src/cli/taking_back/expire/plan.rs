@@ -1,0 +1,185 @@
+//! What an expiry would do, and the objections to it. Does no I/O.
+//!
+//! Invariant: no objection depends on a clock, and a horizon that does not rise meets none.
+
+use headcount_model::Decimal;
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+use serde_json::{Value, json};
+
+use crate::cli::listing::visible;
+use crate::cli::table::table;
+use crate::cli::usage::with_commas;
+
+/// The tenants with a negative sum that are named for each meter.
+const NAMED_BALANCES_MAX: usize = 20;
+
+const CONSEQUENCES: &str = "\
+This cannot be undone. Periods that begin before the horizon can no longer be read.
+The service does not know your books: close and finalize those periods first (close --final-before).
+Limits without `from`, such as prepaid credits, stop working: their spends get 410.";
+
+/// A meter's amounts in a period, over all tenants.
+#[derive(Default)]
+pub(super) struct Amounts {
+    pub count: Decimal,
+    pub sum: Decimal,
+}
+
+/// A meter on both sides of the new horizon.
+#[derive(Default)]
+pub(super) struct MeterSplit {
+    pub meter: String,
+    pub expiring: Amounts,
+    pub staying: Amounts,
+    /// The first tenants whose expiring sum is negative, with that sum.
+    pub balances: Vec<(String, Decimal)>,
+    /// The number of further such tenants.
+    pub unnamed_balances: u64,
+}
+
+impl MeterSplit {
+    pub(super) fn note_expiring_sum(&mut self, tenant: &str, sum: Decimal) {
+        if sum >= Decimal::ZERO {
+            return;
+        }
+        if self.balances.len() < NAMED_BALANCES_MAX {
+            self.balances.push((tenant.to_owned(), sum));
+        } else {
+            self.unnamed_balances += 1;
+        }
+    }
+}
+
+pub(super) struct Plan {
+    /// The horizon after the expiry.
+    pub horizon: Timestamp,
+    /// The horizon now, if there is one and the key may read it.
+    pub current: Option<Timestamp>,
+    /// The zone in which the horizon is shown.
+    pub zone: TimeZone,
+    /// All meters, or why they can't be read. Empty unless the horizon rises.
+    pub meters: Result<Vec<MeterSplit>, &'static str>,
+}
+
+impl Plan {
+    pub(super) fn rises(&self) -> bool {
+        Some(self.horizon) > self.current
+    }
+
+    /// The reasons why the expiry needs `--force`.
+    pub(super) fn objections(&self) -> Vec<String> {
+        let meters = match &self.meters {
+            _ if !self.rises() => return Vec::new(),
+            Err(why) => return vec![format!("the amounts can't be checked, because {why}")],
+            Ok(meters) => meters,
+        };
+        let (mut objections, [expiring, staying]) = (Vec::new(), counts(meters));
+        if meters.is_empty() {
+            objections.push("the service has no readings, so check --url");
+        } else if staying <= expiring {
+            objections.push("half of all amounts or more would expire, so check the date");
+        }
+        if meters.iter().any(|split| !split.balances.is_empty()) {
+            objections.push("negative sums would expire, so carry prepaid balances forward first");
+        }
+        objections.into_iter().map(str::to_owned).collect()
+    }
+
+    /// The text of the prompt and the dry run, without a final line end.
+    pub(super) fn text(&self) -> String {
+        let horizon = self.shown(self.horizon);
+        if !self.rises() {
+            return format!(
+                "The horizon is already {horizon}, and never falls.\nNo more amounts expire. This \
+                 writes the horizon to every partition again, and purges."
+            );
+        }
+        let current = self
+            .current
+            .map(|at| format!("Current horizon: {}\n", self.shown(at)));
+        let amounts = match &self.meters {
+            Ok(meters) => amounts_table(meters) + &balances_table(meters),
+            Err(why) => format!("The amounts are unknown, because {why}.\n"),
+        };
+        let current = current.unwrap_or_default();
+        format!("{current}New horizon: {horizon}\n\n{amounts}\n{CONSEQUENCES}")
+    }
+
+    pub(super) fn json(&self) -> Value {
+        let amounts =
+            |side: &Amounts| json!({"count": side.count.to_string(), "sum": side.sum.to_string()});
+        let meter = |split: &MeterSplit| {
+            let (expiring, staying) = (amounts(&split.expiring), amounts(&split.staying));
+            json!({"meter": split.meter, "expiring": expiring, "staying": staying})
+        };
+        let meters = self.meters.as_ref().ok();
+        json!({
+            "current_horizon": self.current.map(|at| at.to_string()),
+            "new_horizon": self.horizon.to_string(),
+            "meters": meters.map(|meters| meters.iter().map(meter).collect::<Value>()),
+            "objections": self.objections(),
+        })
+    }
+
+    fn shown(&self, instant: Timestamp) -> String {
+        let local = self.zone.to_datetime(instant);
+        let zone = self.zone.iana_name().unwrap_or_default();
+        format!("{} {} {zone} ({instant})", local.date(), local.time())
+    }
+}
+
+/// How many amounts expire and stay, over all meters.
+fn counts(meters: &[MeterSplit]) -> [Decimal; 2] {
+    meters
+        .iter()
+        .fold([Decimal::ZERO; 2], |[expiring, staying], split| {
+            [
+                expiring + split.expiring.count,
+                staying + split.staying.count,
+            ]
+        })
+}
+
+fn number(amount: Decimal) -> String {
+    let text = amount.to_string();
+    let (whole, fraction) = text.split_at(text.find('.').unwrap_or(text.len()));
+    with_commas(whole) + fraction
+}
+
+fn amounts_table(meters: &[MeterSplit]) -> String {
+    let head = ["METER", "EXPIRING AMOUNTS", "SUM", "STAYING AMOUNTS", "SUM"];
+    let mut rows = vec![head.map(str::to_owned)];
+    rows.extend(meters.iter().map(|split| {
+        [
+            visible(&split.meter, true).into_owned(),
+            number(split.expiring.count),
+            number(split.expiring.sum),
+            number(split.staying.count),
+            number(split.staying.sum),
+        ]
+    }));
+    let [expiring, staying] = counts(meters).map(number);
+    rows.push(["all meters", &expiring, "", &staying, ""].map(str::to_owned));
+    table(1, rows)
+}
+
+fn balances_table(meters: &[MeterSplit]) -> String {
+    let mut rows = vec![["METER", "TENANT", "EXPIRING SUM"].map(str::to_owned)];
+    for split in meters {
+        let meter = || visible(&split.meter, true).into_owned();
+        for (tenant, sum) in &split.balances {
+            rows.push([meter(), visible(tenant, true).into_owned(), number(*sum)]);
+        }
+        if let more @ 1.. = split.unnamed_balances {
+            rows.push([meter(), format!("and {more} more"), String::new()]);
+        }
+    }
+    if rows.len() == 1 {
+        return String::new();
+    }
+    format!(
+        "\nThese negative sums may be prepaid balances, and would be lost:\n{}",
+        table(2, rows)
+    )
+}

@@ -1,0 +1,213 @@
+//! `headcount expire`, and the other commands and the Rust client after an expiry.
+//!
+//! Invariant: a command that refuses leaves the horizon where it was.
+
+use serde_json::{Value, json};
+
+use super::export::{at, failure, output, parsed};
+use super::load::{answer, file, server};
+use crate::node::{Node, headcount};
+use crate::texts::texts_in;
+use headcount_client::{Client, Limit, MeterRequest, Reading, ReadingsRequest};
+use headcount_testkit::process;
+
+const JUNE: &str = "2025-06-01T00:00:00Z";
+const END_OF_MAY: &str = "2025-05-31T23:59:59.999Z";
+const EXPIRE: &str = "expire --before 2025-06-01 --tz UTC";
+
+fn row(tenant: &str, id: &str, time: &str, amount: i64) -> String {
+    json!({"tenant": tenant, "id": id, "time": time, "values": {"m": amount}}).to_string() + "\n"
+}
+
+fn load(url: &str, rows: &[String], flags: &str) -> String {
+    let (_dir, path) = file("a.ndjson", rows.concat());
+    output(url, &format!("load --readings {path}{flags}"))
+}
+
+/// A node with one reading just before June, and two in June.
+fn filled() -> Node {
+    let node = Node::start(&["--partitions", "2"]);
+    let rows = [("OLD-ID", END_OF_MAY), ("KEPT-ID", JUNE), ("other", JUNE)];
+    load(
+        node.url(),
+        &rows.map(|(id, time)| row("a", id, time, 700)),
+        "",
+    );
+    node
+}
+
+fn horizon(node: &Node) -> Value {
+    let plan = output(node.url(), &format!("{EXPIRE} --dry-run --json"));
+    parsed(&plan)["current_horizon"].take()
+}
+
+fn ok(body: &Value) -> String {
+    answer("200 OK", "", &body.to_string())
+}
+
+#[test]
+fn an_expiry_is_shown_and_confirmed_first() {
+    let node = filled();
+    let shown = output(node.url(), &format!("{EXPIRE} --dry-run --yes"));
+    let words = shown.split_whitespace().collect::<Vec<_>>().join(" ");
+    for part in ["2025-06-01 00:00:00 UTC", "m 1 700 2 1,400", "books", "410"] {
+        assert!(words.contains(part), "{shown}");
+    }
+    failure(node.url(), EXPIRE, "pass --yes");
+    failure(node.url(), "expire --before 2025-06-01 --yes", "--tz");
+    for before in ["30d", "12", "1979-01-01", "2999-01-01"] {
+        let command = format!("expire --before {before} --tz UTC --yes --force");
+        failure(node.url(), &command, "nothing was expired");
+    }
+    assert_eq!(horizon(&node), Value::Null);
+
+    let mut command = headcount();
+    command.args(EXPIRE.split(' ')).args(["--url", node.url()]);
+    let ran = process::run(&mut command, "yes\n");
+    assert!(
+        ran.status.success() && ran.stderr.contains("1,400"),
+        "{ran:?}"
+    );
+    assert_eq!(
+        texts_in(node.data_dir(), &["OLD-ID", "KEPT-ID"]),
+        ["KEPT-ID"]
+    );
+    output(node.url(), "expire --before 2020-01-01 --tz UTC --yes");
+    assert_eq!(horizon(&node), JUNE);
+}
+
+#[test]
+fn more_amounts_must_stay_than_expire() {
+    let (node, expire) = (Node::start(&[]), format!("{EXPIRE} --yes"));
+    failure(node.url(), &expire, "no readings");
+    load(
+        node.url(),
+        &[row("a", "1", END_OF_MAY, 1), row("b", "1", JUNE, 9)],
+        "",
+    );
+    failure(node.url(), &expire, "half of all amounts");
+    assert!(output(node.url(), &format!("{EXPIRE} --dry-run")).contains("Needs --force"));
+    assert_eq!(horizon(&node), Value::Null);
+    let ahead = jiff::Timestamp::now() + jiff::SignedDuration::from_hours(12);
+    load(node.url(), &[row("c", "1", &ahead.to_string(), 1)], "");
+    output(node.url(), &expire);
+
+    let later = "expire --before 2025-07-01 --tz UTC --yes";
+    failure(node.url(), later, "--force");
+    output(node.url(), &format!("{later} --force"));
+    output(node.url(), later);
+}
+
+#[test]
+fn prepaid_balances_are_found_on_every_page() {
+    let node = Node::start(&[]);
+    let paying = (0..1_100).map(|n| row(&format!("a{n}"), "1", JUNE, 1));
+    let prepaid = (10..35).map(|n| row(&format!("z{n}"), "1", END_OF_MAY, -1));
+    let debtor = [row("debtor", "1", END_OF_MAY, 99)];
+    load(
+        node.url(),
+        &paying.chain(prepaid).chain(debtor).collect::<Vec<_>>(),
+        "",
+    );
+    let ran = at(node.url(), &format!("{EXPIRE} --yes"));
+    for part in ["1,100", "z10", "z29", "and 5 more", "--force"] {
+        assert!(ran.stderr.contains(part), "{ran:?}");
+    }
+    assert!(!ran.stderr.contains("debtor"), "{ran:?}");
+    assert_eq!((ran.status.code(), horizon(&node)), (Some(1), Value::Null));
+}
+
+#[test]
+fn a_fault_says_whether_readings_have_expired() {
+    let problem = |status, kind| {
+        let body = json!({"type": format!("urn:headcount:problem:{kind}"), "detail": "No."});
+        answer(status, "", &body.to_string())
+    };
+    let page = |exact| ok(&json!({"meter": "m", "tz": "UTC", "tenants": [], "exact": exact}));
+    let (preview, raise, force) = ("POST /expire?dry_run", "POST /expire?before", " --force");
+    let (forbidden, older) = (
+        problem("403 X", "forbidden"),
+        problem("503 X", "older-counter"),
+    );
+    for (faulty, fault, flags, why, raises) in [
+        (
+            preview,
+            problem("404 X", "not-found"),
+            force,
+            "upgrade",
+            false,
+        ),
+        (preview, older, force, "nothing was expired", false),
+        (
+            "GET /expire",
+            ok(&json!({"exact": false})),
+            force,
+            "exactly",
+            false,
+        ),
+        ("GET /meters/m", page(false), force, "exactly", false),
+        ("GET /expire", forbidden.clone(), "", "scope read", false),
+        (
+            "GET /expire",
+            forbidden,
+            force,
+            "may still be on disk",
+            true,
+        ),
+        (raise, String::new(), force, "may have begun", true),
+    ] {
+        let fake = server(move |(line, _), _| match line.split('?').next().unwrap() {
+            _ if line.starts_with(faulty) => fault.clone(),
+            "POST /expire" => ok(&json!({"expired_before": JUNE})),
+            "GET /expire" => ok(&json!({"exact": true})),
+            "GET /meters" => ok(&json!({"meters": [{"meter": "m", "dimensions": []}]})),
+            "GET /meters/m" => page(true),
+            _ => ok(&json!({"running": false, "counters": [
+                {"name": "c1", "running": false, "keys_left": 0, "problem": "it is down"},
+            ]})),
+        });
+        failure(
+            &fake.url,
+            &format!("{EXPIRE} --yes --retry-for-s=0{flags}"),
+            why,
+        );
+        let requests = fake.requests.lock();
+        assert_eq!(
+            requests.iter().any(|(line, _)| line.starts_with(raise)),
+            raises,
+            "{why}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_rust_client_reports_the_horizon() {
+    let node = filled();
+    let client = Client::new(node.url()).unwrap();
+    assert_eq!(client.horizon().await.unwrap(), None);
+    assert_eq!(
+        client.expire("2025-06-01", Some("UTC")).await.unwrap(),
+        JUNE
+    );
+    assert_eq!(client.horizon().await.unwrap().as_deref(), Some(JUNE));
+
+    let mut request = MeterRequest::default();
+    (request.meter, request.period.from) = ("m".into(), END_OF_MAY.into());
+    let refused = client.meter("a", &request).await.unwrap_err();
+    assert_eq!(refused.expired_before(), Some(JUNE));
+    let reading = Reading::new("a", "new").value("m", 1);
+    let refused = client
+        .spend(reading, &[Limit::sum("m", 9)])
+        .await
+        .unwrap_err();
+    assert_eq!(
+        (refused.expired_before(), refused.may_count),
+        (Some(JUNE), false)
+    );
+
+    let found = client.lookup_reading("a", "OLD-ID").await.unwrap();
+    assert_eq!((found.meters.len(), found.expired["m"]), (0, 0));
+    let mut pages = client.readings("a", &ReadingsRequest::default());
+    assert_eq!(pages.next_page().await.unwrap().unwrap().len(), 2);
+    assert_eq!(pages.expired_before(), Some(JUNE));
+}
