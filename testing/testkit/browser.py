@@ -9,6 +9,7 @@ browser.py all-usage URL                an empty service without keys
 browser.py meters URL                   an empty service without keys
 browser.py rankings URL                 an empty service without keys
 browser.py readings URL                 an empty service without keys
+browser.py retention URL ADMIN READ     an empty service; the key READ is only for the tenant acme
 browser.py sub-paths URL OTHER A B      nginx as in tests/it/dashboard/sub_paths.conf, and two keys
 browser.py sub-path-docs URL            the same nginx
 browser.py taking-back URL              an empty service without keys
@@ -27,6 +28,7 @@ from browser_flagged import run_flagged
 from browser_meters import run_meters
 from browser_rankings import run_rankings
 from browser_readings import run_readings
+from browser_retention import run_retention
 from browser_sub_paths import run_sub_path_docs, run_sub_paths
 from browser_taking_back import UNFOLD, run_proxied, run_taking_back
 from browser_usage import run_usage, run_usage_keys
@@ -335,7 +337,8 @@ with sync_playwright() as playwright:
                  "download": run_download, "pictures": run_pictures, "usage": run_usage,
                  "usage-keys": run_usage_keys, "all-usage": run_all_usage, "taking-back": run_taking_back,
                  "proxied": run_proxied, "flagged": run_flagged, "meters": run_meters, "rankings": run_rankings,
-                 "readings": run_readings, "sub-paths": run_sub_paths, "sub-path-docs": run_sub_path_docs}
+                 "readings": run_readings, "retention": run_retention, "sub-paths": run_sub_paths,
+                 "sub-path-docs": run_sub_path_docs}
     scenarios[what](browser, *arguments)
     browser.close()
 print("ok")

@@ -80,6 +80,16 @@ fn people_see_flagged_posts_within_the_tenants_of_their_key() {
 }
 
 #[test]
+fn every_page_follows_the_horizon_while_readings_expire() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let data_dir = dir.path().join("data");
+    let admin = add(&data_dir, "ops", &["--scope=admin"]);
+    let read = add(&data_dir, "customer", &["--scope=read", "--tenant=acme"]);
+    let node = Node::start_in(&data_dir, &[]);
+    Browser::start("retention", &[node.url(), &admin, &read]).expect("ok");
+}
+
+#[test]
 fn a_key_shows_the_usage_of_its_tenants_only() {
     let dir = tempfile::tempdir().expect("a directory");
     let data_dir = dir.path().join("data");

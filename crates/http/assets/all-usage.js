@@ -4,8 +4,9 @@ import { bars } from "./bars.js";
 import { allTime, busiestMeter } from "./busiest.js";
 import { Failure, h, mayPass, refill, refreshing, setText, trouble } from "./dom.js";
 import { download } from "./download.js";
+import { HORIZON_MOVED, expiredNotice } from "./horizon.js";
 import { howToSend, warning } from "./notices.js";
-import { addressOf, choiceOf, spanLabel, spanOf } from "./period.js";
+import { addressOf, choiceOf, instantLabel, spanLabel, spanOf } from "./period.js";
 import { groupRanking } from "./ranking.js";
 import { UNSTACKED, legendOf } from "./stacks.js";
 import { headlineOf, viewOf } from "./totals-view.js";
@@ -38,7 +39,7 @@ const hrefOf = (selection) => `#/usage?${addressOf(selection)}`;
 const isIdle = ({ rows }) => rows.every((row) => row.total === "0");
 
 /** @type {(totals: Totals, selection: Selection, session: Session) => HTMLElement[]} Says why there is nothing to see. */
-function whyEmpty(totals, { meter, measure, prefix }, session) {
+function whyEmpty(totals, { meter, measure, prefix, tz }, session) {
   const say = (/** @type {(Node | string)[]} */ ...parts) => [h("p", {}, parts)];
   if (!isIdle(totals)) return [];
   if (totals.rows.length && meter) return [];
@@ -47,14 +48,16 @@ function whyEmpty(totals, { meter, measure, prefix }, session) {
       h("a", { href: "#/tenants" }, "Their counts"), " also have the items without a time, which are in no period.");
   }
   if (!totals.isWhole || !totals.exact) return say("No tenants were found on this page.");
-  if (meter) return say(`No tenant${prefix ? " that begins like this" : ""} has this meter.`);
+  const since = totals.expiredBefore ? ` since ${instantLabel(totals.expiredBefore, tz)}. Earlier readings have expired` : "";
+  if (meter) return say(`No tenant${prefix ? " that begins like this" : ""} has this meter${since}.`);
   if (prefix) return say("No tenant begins like this.");
   if (session.is_restricted) return say("The tenants of this key have no items yet.");
   return howToSend("Nothing is counted yet.", "acme", session.key != null);
 }
 
-/** @type {(totals: Totals) => string} */
-function comparison({ before, buckets, uncompared }) {
+/** @type {(totals: Totals, tz: string) => string} */
+function comparison({ before, buckets, uncompared, expiredBefore }, tz) {
+  if (expiredBefore) return `Readings before ${instantLabel(expiredBefore, tz)} have expired, so no change is shown.`;
   if (uncompared) return `No change is shown, because the period before could not be read. ${uncompared.message}. ${uncompared.detail ?? ""}`;
   if (!before) return "";
   const isRunning = Date.now() < Date.parse(spanOf(buckets).to);
@@ -113,7 +116,7 @@ function results(session, apply) {
     if (!summary.hidden) refill(headline, headlineOf(totals, choice));
     const remark = choice.measure === "distinct" ? ` A total counts ${choice.of ? "a value" : "an id"} once, so it is not the sum of the bars.` : "";
     const { groups: listed, series } = view.grouping;
-    setText(compared, comparison(totals) + remark + (view.content && listed.length && !series.length ? ` ${UNSTACKED}` : ""));
+    setText(compared, comparison(totals, choice.tz) + remark + (view.content && listed.length && !series.length ? ` ${UNSTACKED}` : ""));
     refill(legend, legendOf(series, () => null));
     chart.element.hidden = !view.content;
     if (view.content) chart.set(totals.buckets, totals.step, view.content);
@@ -128,10 +131,11 @@ function results(session, apply) {
     saving.cancel();
     saving.button.disabled = true;
   };
-  /** @param {Failure} failure */
-  const fail = (failure) => {
+  /** @type {(failure: Failure, selection: Selection) => (HTMLElement | null)[]} */
+  const fail = (failure, selection) => {
     if (!mayPass(failure)) expire();
     element.hidden = !shown;
+    if (failure.expiredBefore) return [expiredNotice(failure.expiredBefore, selection.tz, (kept) => hrefOf({ ...selection, ...kept }))];
     return [trouble(shown ? `${failure.message}. The numbers below are old.` : failure.message, failure.detail), shown ? warning(shown.totals) : null];
   };
   return { element, show, expire, fail, close: () => [saving.cancel(), chart.close()] };
@@ -189,18 +193,22 @@ export function allUsage(address, session) {
       if (!(error instanceof Failure)) throw error;
       const selection = selectionOf(address);
       // A page by name reads few tenants, so it works where a ranking takes too long.
-      refill(problem, view.fail(error), ranks(selection) && mayPass(error) ? h("p", {}, orderLink(selection)) : null);
+      refill(problem, view.fail(error, selection), ranks(selection) && mayPass(error) ? h("p", {}, orderLink(selection)) : null);
       setText(loading, "");
       return mayPass(error) ? pause(REFRESH_MS) : null;
     }
   };
-  const begin = () => {
+  const restart = () => {
     running.abort();
     const { signal } = (running = new AbortController());
+    addEventListener(HORIZON_MOVED, restart, { signal });
+    refreshing(() => load(signal), signal);
+  };
+  const begin = () => {
     view.expire();
     form.set(selectionOf(address));
     setText(loading, "Loading…");
-    refreshing(() => load(signal), signal);
+    restart();
   };
   const apply = (/** @type {Selection} */ selection) => {
     // Unlike a new hash, this keeps the page and the focus.

@@ -2,6 +2,7 @@
 // Invariant: a search has limits on requests and time, and a meter that cannot be counted is skipped.
 
 import { read } from "./dom.js";
+import { unexpired, withSince } from "./horizon.js";
 import { addDays, todayIn } from "./period.js";
 
 /** @typedef {import("./period.js").Span & {tz: string}} Period */
@@ -29,7 +30,7 @@ export async function busiestMeter(meters, pathOf, { from, to, tz }, signal) {
   const work = async () => {
     for (const entry of waiting) {
       /** @type {Promise<{total: string}>} */
-      const counting = read(`${pathOf(entry.meter)}&${query}`, limited);
+      const counting = unexpired((since) => read(`${pathOf(entry.meter)}&${withSince(query, since)}`, limited));
       entry.readings = await counting.then(({ total }) => Number(total), () => 0);
     }
   };

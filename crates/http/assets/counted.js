@@ -5,7 +5,7 @@ import { csvField, filePart } from "./csv.js";
 import { amount } from "./decimal.js";
 import { h, name, read } from "./dom.js";
 
-/** @typedef {import("./entries.js").Selection & {of: string, tz: string}} Selection */
+/** @typedef {import("./entries.js").Selection & {of: string, tz: string, linkedFrom: string}} Selection */
 /** @typedef {import("./meter.js").Answer} Answer */
 /** @typedef {{value: string, readings: string | null}} Entry */
 
@@ -25,11 +25,11 @@ const entriesOf = ({ groups = [] }, of) =>
   groups.flatMap(({ dimensions: { [of]: value }, total }) => (value == null ? [] : [{ value, readings: total }]));
 
 /** @type {(entry: Entry, selection: Selection) => HTMLElement} A value, as a link to its readings. */
-function itemOf({ value, readings }, { tenant, meter, from, to, tz, of, where }) {
+function itemOf({ value, readings }, { tenant, meter, linkedFrom, to, tz, of, where }) {
   // Filters on one dimension are alternatives, so another on `of` would widen the list.
   const filters = [...where.filter((filter) => !filter.startsWith(`${of}:`)), `${of}:${value}`];
   const dated = (/** @type {string} */ time) => (/T00:00:00[Z+-]/.test(time) ? time.slice(0, 10) : time);
-  const address = paramsOf({ from: dated(from), to: dated(to), tz, meter }, filters);
+  const address = paramsOf({ from: dated(linkedFrom), to: dated(to), tz, meter }, filters);
   return h("li", {},
     h("a", { href: `#/tenants/${encodeURIComponent(tenant)}?${address}` }, name(value)), " ",
     h("span", { class: "quiet" }, `${amount(readings)} ${readings === "1" ? "reading" : "readings"}`));

@@ -24,4 +24,6 @@ export class Failure extends Error {
   /** 0 if the service did not answer; null if it was not asked. */
   status: number | null;
   detail?: string;
+  /** The horizon, if the request was for readings that have expired. */
+  expiredBefore?: string;
 }

@@ -102,6 +102,10 @@ export async function request(path, { limitMs = 35_000, headers, parse = JSON.pa
   if (response.status === 401 && !needsKey) {
     throw new Failure(403, "A proxy refused the request", "It asks for a login of its own. Reload the page to enter it.");
   }
+  if (response.status === 410 && body?.expired_before) {
+    const expired = new Failure(410, "Readings of this period have expired", "Try again for the rest of the period.");
+    throw Object.assign(expired, { expiredBefore: body.expired_before });
+  }
   const failure = new Failure(needsKey ? 401 : response.status, body?.title ?? "The request failed", body?.detail);
   if (failure.status === 401) dispatchEvent(new CustomEvent("signed-out"));
   throw failure;

@@ -3,6 +3,7 @@
 
 import { saveCsv } from "./csv.js";
 import { Failure, count, h, mayPass, read, refill, setText, trouble } from "./dom.js";
+import { announceExpiry } from "./horizon.js";
 
 /** @typedef {{tenants?: unknown[], readings?: unknown[], exact: boolean, next_cursor?: string}} Page */
 /**
@@ -105,6 +106,7 @@ export function download(label, listingOf) {
       const failure = error instanceof Failure ? error : new Failure(null, String(error));
       const remedy = (failure.status !== 0 && failure.detail) || "Try again.";
       refill(status, trouble("Nothing was downloaded", `${failure.message}. ${remedy}`));
+      announceExpiry(failure);
     }
     stop();
   };

@@ -4,19 +4,9 @@
 import { amount, paddingFor } from "./decimal.js";
 import { h, name } from "./dom.js";
 import { dimensionsOf } from "./entries.js";
-import { localTime } from "./period.js";
+import { knownZone, localTime } from "./period.js";
 
 /** @typedef {import("./entries.js").Entry} Entry */
-
-/** @param {string} timeZone The service may know one that the browser does not. */
-function knownZone(timeZone) {
-  try {
-    new Intl.DateTimeFormat("en-US", { timeZone });
-    return timeZone;
-  } catch {
-    return "UTC";
-  }
-}
 
 /** @type {(time: string, zone: string) => HTMLElement} The title tells the two of a repeated hour apart. */
 function timeOf(time, zone) {

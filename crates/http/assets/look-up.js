@@ -6,7 +6,7 @@ import { Failure, h, name, request } from "./dom.js";
 
 /** @typedef {{counted: boolean, voided?: boolean, exact: boolean}} Item */
 /** @typedef {{value: string, time: string, revision: string, dimensions: Record<string, string>}} Counting */
-/** @typedef {{meters: Record<string, Counting>, voided: boolean, exact: boolean}} Reading */
+/** @typedef {{meters: Record<string, Counting>, expired?: Record<string, unknown>, voided: boolean, exact: boolean}} Reading */
 
 const VOIDED = "is voided, and never counts.";
 
@@ -30,6 +30,12 @@ function versionsOf(meters) {
   });
 }
 
+/** @type {(reading: Reading) => HTMLElement[]} */
+function expiredOf({ expired = {} }) {
+  const meters = Object.keys(expired).flatMap((meter, at) => [at ? ", " : "", name(meter)]);
+  return meters.length ? [line(...meters, h("span", { class: "quiet" }, " · expired, and a retry does not count"))] : [];
+}
+
 /** @type {(tenant: string, id: string) => Promise<HTMLElement[]>} */
 export async function lookUp(tenant, id) {
   const query = new URLSearchParams({ tenant, id });
@@ -43,12 +49,13 @@ export async function lookUp(tenant, id) {
     const reason = [reading.message, reading.detail].filter(Boolean).join(". ");
     return [line("As an item, ", name(id), ` ${ofItem || "was not found."}`), line(`The readings could not be searched. ${reason}`)];
   }
-  const versions = versionsOf(reading.meters);
+  const [versions, expired] = [versionsOf(reading.meters), expiredOf(reading)];
   const isExact = item.exact && reading.exact;
   const doubt = isExact ? [] : [line("The answer is not exact.")];
-  if (versions.length || reading.voided) {
+  if (versions.length || expired.length || reading.voided) {
     const asItem = ofItem ? [line("As an item, ", name(id), ` ${ofItem}`)] : [];
-    return [...asItem, line("As a reading, ", name(id), ` ${reading.voided ? VOIDED : "is counted:"}`), ...versions, ...doubt];
+    const state = reading.voided ? VOIDED : versions.length ? "is counted:" : "was received:";
+    return [...asItem, line("As a reading, ", name(id), ` ${state}`), ...versions, ...expired, ...doubt];
   }
   if (ofItem) return [line(name(id), ` ${ofItem}`), ...doubt];
   return [line(name(id), isExact ? " is not counted." : " may be counted: the answer is not exact.")];

@@ -4,7 +4,8 @@
 import { csvField, filePart, saveCsv } from "./csv.js";
 import { amount } from "./decimal.js";
 import { h, name } from "./dom.js";
-import { addDays, addressOf, periodLabel, spanOf, todayIn } from "./period.js";
+import { unexpired, withSince } from "./horizon.js";
+import { addDays, addressOf, instantLabel, periodLabel, spanOf, todayIn } from "./period.js";
 import { GROUPS_MAX } from "./ranking.js";
 import { UNSTACKED, addsUp, amountsOf, contentOf, groupsOf, legendOf, seriesOf } from "./stacks.js";
 
@@ -91,15 +92,15 @@ function whereOf(groups, by) {
   return groups.length === 1 || bytes <= WHERE_BYTES_MAX ? where : null;
 }
 
-/** @type {(answer: Answer) => (HTMLElement | string)[]} */
-const headlineOf = ({ total, meter, measure, of, exact, buckets, tz }) => [
+/** @type {(answer: Answer, isCut: boolean) => (HTMLElement | string)[]} */
+const headlineOf = ({ total, meter, measure, of, exact, buckets, tz }, isCut) => [
   of && total !== "0"
     ? h("button", { class: "total", title: "List the counted values" }, amount(total))
     : h("span", { class: "total" }, amount(total)),
   ...(of ? [` distinct ${total === "1" ? "value" : "values"} of `, name(of), " in "] : [` ${measure} of `]),
   h("bdi", { class: "name" }, meter),
   exact ? "" : " (not exact)",
-  h("span", { class: "quiet" }, ` · ${periodLabel(buckets, tz)}`),
+  h("span", { class: "quiet" }, ` · ${periodLabel(buckets, tz, isCut)}`),
 ];
 
 /**
@@ -114,7 +115,10 @@ export async function readMeter(ask, query) {
   const groups = groupsOf(answer, asked);
   const series = seriesOf(groups, measure, hasAll ? null : amountsOf(answer));
   const filtersOf = (/** @type {Group[]} */ some) => whereOf(some, asked);
+  const since = query.get("since");
+  const cut = since ? { since, from: query.get("from") ?? "" } : undefined;
   const meaning = [
+    since ? `Readings before ${instantLabel(since, answer.tz)} have expired.` : "",
     MEANINGS[measure],
     series.length && !addsUp(measure) ? "Groups do not add up, so the largest are lines." : "",
     groups.length && !series.length ? UNSTACKED : "",
@@ -123,11 +127,11 @@ export async function readMeter(ask, query) {
     exact,
     missing_partitions,
     buckets,
-    headline: headlineOf(answer),
+    headline: headlineOf(answer, Boolean(cut)),
     meaning: meaning.filter(Boolean).join(" "),
     legend: legendOf(series, filtersOf),
     grouping: { by: asked, groups, hasAll, total: answer.total, measure, series, whereOf: filtersOf },
-    source: { tenant: answer.tenant, meter: answer.meter, of, tz: answer.tz, buckets },
+    source: { tenant: answer.tenant, meter: answer.meter, of, tz: answer.tz, buckets, cut },
     content: contentOf(amountsOf(answer), series, measure),
     isEmpty: of ? answer.total === "0" : groups.length === 0 && buckets.every(({ value }) => value === (addsUp(measure) ? "0" : null)),
     save: () => save(answer, asked),
@@ -145,12 +149,13 @@ export async function readMeter(ask, query) {
 export async function whyEmpty(ask, choice, page, signal) {
   const { meter, tz } = choice;
   const ever = new URLSearchParams({ meter, measure: "count", from: "1979-12-01", to: addDays(todayIn(tz), 3), step: "month", tz });
-  const all = await ask(ever).catch(() => null);
+  const all = await unexpired(async (since) => ({ ...await ask(withSince(ever, since)), since })).catch(() => null);
   signal.throwIfAborted();
-  if (all?.exact && all.total === "0") return h("p", {}, "This tenant has no readings of this meter.");
-  const none = `No ${choice.of ? "readings with this dimension" : "amounts"} were found in this period.`;
+  const expired = all?.since ? ` Readings before ${instantLabel(all.since, tz)} have expired.` : "";
+  if (all?.exact && all.total === "0") return h("p", {}, `This tenant has no readings of this meter.${expired}`);
+  const none = `No ${choice.of ? "readings with this dimension" : "amounts"} were found in this period.${expired}`;
   const months = all?.buckets.filter((bucket) => bucket.value !== "0") ?? [];
   if (months.length === 0) return h("p", {}, none);
-  const dates = { range: "", from: months[0].from.slice(0, 10), to: months[months.length - 1].to.slice(0, 10), step: "" };
+  const dates = { range: "", from: `${months[0].from.slice(0, 8)}01`, to: months[months.length - 1].to.slice(0, 10), step: "" };
   return h("p", {}, `${none} `, h("a", { href: `${page}?${addressOf({ ...choice, ...dates })}` }, "Show the months with readings"));
 }

@@ -169,7 +169,7 @@ export function overview(session) {
   const reads = check("Counts are exact", "Counts are not exact");
   const tiles = {
     items: tile("Items", "Different ids, over all tenants"),
-    readings: tile("Readings", "Readings of all tenants, including voided readings"),
+    readings: tile("Readings", "Readings of all tenants, including voided and expired readings"),
     tenants: tile("Tenants"),
     posted: tile("Ingest rate", "Items and readings that this node has acknowledged, with duplicates"),
     new: tile("New", "Items and readings that were counted for the first time, whichever node got them"),

@@ -70,6 +70,16 @@ export function localTime(timeZone, ms) {
   }
 }
 
+/** @param {string} timeZone The service may know one that the browser does not. */
+export function knownZone(timeZone) {
+  try {
+    new Intl.DateTimeFormat("en-US", { timeZone });
+    return timeZone;
+  } catch {
+    return "UTC";
+  }
+}
+
 /** @type {(timeZone: string) => string} */
 export const todayIn = (timeZone) => localTime(timeZone, Date.now()).slice(0, 10);
 
@@ -157,8 +167,28 @@ export function spanLabel(span) {
   return `${from.date}, ${from.clock}${first} – ${to.date === from.date ? "" : `${to.date}, `}${to.clock} ${to.offset}`;
 }
 
-/** @type {(buckets: Span[], tz: string) => string} The span of all buckets and its zone, which is named once. */
-export function periodLabel(buckets, tz) {
+/** @type {(time: string) => string} A date, with the time of day unless that is midnight. */
+function timeLabel(time) {
+  const { date, clock } = partsOf(time);
+  return clock === "00:00" ? date : `${date}, ${clock}`;
+}
+
+/** @type {(instant: string, tz: string) => string} An instant in UTC, as a zone's clocks show it. */
+export const instantLabel = (instant, tz) =>
+  `${timeLabel(localTime(tz, Date.parse(instant)).slice(0, 16) + instant.slice(16))} (${knownZone(tz)})`;
+
+/**
+ * The span of all buckets and its zone, which is named once.
+ * @param {Span[]} buckets
+ * @param {string} tz
+ * @param {boolean} [isCut] Whether the beginning of the chosen period has expired.
+ */
+export function periodLabel(buckets, tz, isCut) {
+  if (isCut) {
+    const { from, to } = spanOf(buckets);
+    const end = partsOf(to).clock === "00:00" ? `through ${partsOf(addDays(to.slice(0, 10), -1)).date}` : `until ${timeLabel(to)}`;
+    return `since ${timeLabel(from)}, ${end} · ${tz}`;
+  }
   const label = spanLabel(spanOf(buckets));
   return label.endsWith(` ${tz}`) ? label : `${label} · ${tz}`;
 }

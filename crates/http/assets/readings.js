@@ -7,11 +7,15 @@ import { Failure, h, name, refill, setText, trouble } from "./dom.js";
 import { download } from "./download.js";
 import { tableOf } from "./entries-view.js";
 import { listingOf, readPage } from "./entries.js";
+import { announceExpiry } from "./horizon.js";
 import { warning } from "./notices.js";
 import { spanLabel, spanOf } from "./period.js";
 
 /** @typedef {import("./entries.js").Page} Page */
-/** @typedef {{tenant: string, meter: string, of: string, tz: string, buckets: import("./period.js").Span[]}} Source What the chart shows. */
+/**
+ * @typedef {{tenant: string, meter: string, of: string, tz: string, buckets: import("./period.js").Span[],
+ *   cut?: {from: string, since: string}}} Source What the chart shows. `cut` has the chosen beginning and the later horizon.
+ */
 /** @typedef {{bar: string, where: string[]}} Narrowing `bar` is the beginning of a bucket, or empty. */
 /** @typedef {import("./notices.js").Exactness & {rows: HTMLElement | null, remark: string, next_cursor?: string}} Shown */
 /**
@@ -79,9 +83,11 @@ export function readings(host) {
   const barAt = () => source?.buckets.findIndex((it) => it.from === host.narrowing().bar) ?? -1;
   const selection = () => {
     if (!source) throw new Failure(null, "The period is not known yet");
-    const { tenant, meter, of, tz, buckets } = source;
+    const { tenant, meter, of, tz, buckets, cut } = source;
     const { from, to } = buckets[barAt()] ?? spanOf(buckets);
-    return { tenant, meter, of, tz, from, to, where: host.narrowing().where };
+    // A link from the horizon would have bars that begin at its time of day.
+    const linkedFrom = cut && from === buckets[0].from ? cut.from : from;
+    return { tenant, meter, of, tz, from, to, linkedFrom, where: host.narrowing().where };
   };
   const saving = download("Download readings", () => kind.listingOf(selection()));
   const title = h("h3", { tabindex: -1 }, "Readings");
@@ -105,7 +111,10 @@ export function readings(host) {
       if (signal.aborted) return;
       if (!(error instanceof Failure)) throw error;
       page = undefined;
-      refill(problem, trouble(`The ${kind.noun} could not be listed. ${error.message}`, error.detail));
+      refill(problem, error.expiredBefore
+        ? h("p", { class: "quiet" }, `${error.message}. Updating…`)
+        : trouble(`The ${kind.noun} could not be listed. ${error.message}`, error.detail));
+      announceExpiry(error);
     }
     setText(remark, page?.remark ?? "");
     refill(table, page?.rows ?? null);
@@ -188,6 +197,8 @@ export function readings(host) {
     element,
     /** @type {(next: Source, isEmpty: boolean) => void} Follows a new answer of the chart. A later page stays as it is. */
     show(next, isEmpty) {
+      // The rows and the cursor of a later page may have expired.
+      if (next.cut?.since !== source?.cut?.since) cursors = [];
       [source, isChartEmpty] = [next, isEmpty];
       switchTo(next.of ? COUNTED : READINGS);
       refill(title, kind.titleOf(next.of));

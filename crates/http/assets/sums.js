@@ -1,12 +1,13 @@
-// What tenants have besides ids: the sums of their first meters over all time, for the list of tenants.
-// Invariant: a tenant takes at most 1 + METERS_MAX requests, one at a time, and a sum that is not exact says so.
+// What tenants have besides ids: the sums of their first meters over all time or since the horizon, for the list of tenants.
+// Invariant: a read of a tenant takes at most 1 + METERS_MAX requests, one at a time, and a sum that is not exact says so.
 
 import { amount } from "./decimal.js";
 import { Failure, count, h, name, read, refreshing } from "./dom.js";
+import { unexpired, withSince } from "./horizon.js";
 import { addDays, todayIn } from "./period.js";
 
 /** @typedef {{meter: string, total: string, exact: boolean}} Sum */
-/** @typedef {{sums: Sum[], more: number}} Sums `more` is the number of meters that are left out. */
+/** @typedef {{sums: Sum[], more: number, since: string}} Sums `more` meters are left out. `since` is the horizon, or empty. */
 
 /** The meters of a tenant that are summed, and the tenants of one round. */
 const METERS_MAX = 3;
@@ -17,18 +18,18 @@ const PAUSE_FACTOR = 20;
 /** Before every reading. */
 const BEGINNING = "1979-12-01";
 
-/** @type {(tenant: string, signal: AbortSignal) => Promise<Sums>} */
-async function readSums(tenant, signal) {
+/** @type {(tenant: string, since: string, signal: AbortSignal) => Promise<Sums>} */
+async function readSums(tenant, since, signal) {
   /** @type {{meters: {meter: string}[]}} */
   const { meters } = await read(`tenant/meters?${new URLSearchParams({ tenant })}`, signal);
   const sums = [];
   for (const { meter } of meters.slice(0, METERS_MAX)) {
     const query = new URLSearchParams({ tenant, meter, from: BEGINNING, to: addDays(todayIn("UTC"), 3) });
     /** @type {Sum} */
-    const sum = await read(`tenant/meter?${query}`, signal);
+    const sum = await read(`tenant/meter?${withSince(query, since)}`, signal);
     sums.push(sum);
   }
-  return { sums, more: meters.length - sums.length };
+  return { sums, more: meters.length - sums.length, since };
 }
 
 /**
@@ -43,7 +44,9 @@ export function followSums(tenants, show, ended) {
   refreshing(async () => {
     const began = performance.now();
     try {
-      for (const tenant of tenants.slice(0, TENANTS_MAX)) show(tenant, await readSums(tenant, signal));
+      await unexpired(async (since) => {
+        for (const tenant of tenants.slice(0, TENANTS_MAX)) show(tenant, await readSums(tenant, since, signal));
+      });
       ended(null);
     } catch (error) {
       if (signal.aborted) return null;

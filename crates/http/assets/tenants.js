@@ -4,6 +4,7 @@ import { csvField } from "./csv.js";
 import { count, h, may, name, rate, refill, repeat, replace, request, setText, trouble } from "./dom.js";
 import { download } from "./download.js";
 import { lookUp } from "./look-up.js";
+import { instantLabel } from "./period.js";
 import { followSums, phrasesOf } from "./sums.js";
 
 /** Tenants on a page of the list. */
@@ -20,6 +21,8 @@ function listHref(parameters) {
   const given = Object.entries(parameters).filter(([, value]) => value);
   return given.length ? `#/tenants?${new URLSearchParams(given)}` : "#/tenants";
 }
+
+const sumsTitle = (since) => (since ? `Readings since ${instantLabel(since, "UTC")}` : "Readings, all time");
 
 const whyUnsummed = (failure) => `Sums of readings may be old or missing. ${failure.message}.`;
 
@@ -65,11 +68,12 @@ export function tenants(parameters) {
   by.addEventListener("change", () => {
     location.hash = listHref({ prefix, cursor, order: by.value });
   });
+  const sumsHead = h("th", { scope: "col", class: "sums" }, sumsTitle(""));
   const rows = h("tbody", {});
   const table = h("table", { class: "list tenants", hidden: true },
     h("thead", {}, h("tr", {},
       h("th", { scope: "col" }, "Tenant"),
-      h("th", { scope: "col", class: "sums" }, "Readings, all time"),
+      sumsHead,
       h("th", { scope: "col", class: "number" }, "Ids"))),
     rows);
   const note = h("div", { role: "status" }, h("p", { class: "quiet" }, "Loading…"));
@@ -89,6 +93,10 @@ export function tenants(parameters) {
   // By tenant. They outlast the rows, which are made anew whenever the order changes.
   let sums = new Map();
   let [stopSums, hasLeft] = [null, false];
+  const setSums = (tenant, found) => {
+    sums.set(tenant, found);
+    shown.get(tenant).setSums(found);
+  };
   const sumUp = (listed) => {
     if (hasLeft || (listed.length === sums.size && listed.every(({ tenant }) => sums.has(tenant)))) return;
     stopSums?.();
@@ -97,8 +105,12 @@ export function tenants(parameters) {
     const names = listed.toSorted((a, b) => rank(a) - rank(b)).map(({ tenant }) => tenant);
     sums = new Map(names.map((tenant) => [tenant, sums.get(tenant)]));
     stopSums = followSums(names, (tenant, found) => {
-      sums.set(tenant, found);
-      shown.get(tenant).setSums(found);
+      if (found.sums.length && sumsHead.textContent !== sumsTitle(found.since)) {
+        setText(sumsHead, sumsTitle(found.since));
+        // The other rows still have the sums of the previous heading.
+        for (const other of names) setSums(other, undefined);
+      }
+      setSums(tenant, found);
     }, (failure) => refill(unsummed, failure ? h("p", { class: "quiet" }, whyUnsummed(failure)) : null));
   };
   const close = repeat(async () => {

@@ -40,7 +40,7 @@ export function headlineOf(totals, choice) {
     exact ? "" : " (not exact)",
     change === "–" ? null : " · ",
     change === "–" ? null : h("span", { class: "change" }, change),
-    h("span", { class: "quiet" }, ` · ${tenants}${periodLabel(buckets, tz)}`),
+    h("span", { class: "quiet" }, ` · ${tenants}${periodLabel(buckets, tz, totals.isCut)}`),
   ];
 }
 
@@ -60,7 +60,8 @@ export function viewOf(totals, choice) {
   const series = hasChart && isWhole && !choice.by ? seriesOf(rows, measure) : ofGroups;
   const lines = rows.map((row) => {
     const href = `#/tenants/${encodeURIComponent(row.tenant)}?${addressOf(choice)}`;
-    return { ...row, label: h("a", { href }, name(row.tenant)), color: colorOf(row, series), totalHref: choice.of && href };
+    const before = totals.expiredBefore ? undefined : row.before;
+    return { ...row, before, label: h("a", { href }, name(row.tenant)), color: colorOf(row, series), totalHref: choice.of && href };
   });
   const total = grand?.total ?? null;
   return {

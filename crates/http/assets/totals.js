@@ -5,6 +5,7 @@
 import { periodBefore } from "./change.js";
 import { csvField, filePart } from "./csv.js";
 import { Failure, read } from "./dom.js";
+import { unexpired, withSince } from "./horizon.js";
 import { queryOf, spanOf } from "./period.js";
 import { GROUPS_MAX } from "./ranking.js";
 import { addsUp, amountsOf, groupsOf } from "./stacks.js";
@@ -16,7 +17,7 @@ import { addsUp, amountsOf, groupsOf } from "./stacks.js";
 /** @typedef {import("./stacks.js").Amounts & {tenant: string, before: string | null}} Row */
 /** @typedef {import("./notices.js").Exactness & import("./stacks.js").Grouped} Total */
 /** @typedef {Choice & {prefix: string, cursor: string, order: string, top: string}} Selection `order` is "name", or empty to rank. */
-/** @typedef {Awaited<ReturnType<typeof readTotals>>} Totals */
+/** @typedef {Awaited<ReturnType<typeof readSince>>} Totals */
 
 /** The tenants of a page, and of a request of a download: the most that the service gives, then ever fewer. */
 const PAGE_TENANTS = 20;
@@ -89,35 +90,38 @@ async function readBefore(selection, span, tenants, signal) {
  * The total of all tenants, with its greatest groups. `failure` says why the groups are missing.
  * @param {Selection} selection
  * @param {Span} span
+ * @param {string} since
  * @param {AbortSignal} signal
  */
-async function readGrand(selection, span, signal) {
+async function readGrand(selection, span, since, signal) {
   /** @type {(query: string) => Promise<Total>} */
   const ask = (query) => read(`${routeOf(selection.meter)}/total?${query}`, signal);
-  const [query, grouping] = [baseQuery(selection), new URLSearchParams({ by: selection.by, top: String(GROUPS_MAX) })];
+  const [query, grouping] = [withSince(baseQuery(selection), since), new URLSearchParams({ by: selection.by, top: String(GROUPS_MAX) })];
   query.set("to", span.to);
   const stepped = selection.by ? await attempt(ask(`${query}&${grouping}`)) : {};
   const whole = stepped.value ?? await ask(String(query));
   // Groups that are too many for a chart may still be ranked with one bucket each.
   const { value, failure } = stepped.failure?.status === 400 ? await attempt(ask(`${wholeQuery(selection, span)}&${grouping}`)) : stepped;
+  if (failure?.expiredBefore) throw failure;
   const groups = value ? groupsOf(value, selection.by.split(",")) : [];
   return { ...amountsOf(whole), groups, hasAll: groups.length < GROUPS_MAX, exact: whole.exact && value?.exact !== false, failure };
 }
 
 /**
  * @param {Selection} selection
+ * @param {string} since The horizon, if the period begins earlier.
  * @param {AbortSignal} signal
  */
-export async function readTotals(selection, signal) {
-  const [query, isRanked] = [baseQuery(selection), ranks(selection)];
+async function readSince(selection, since, signal) {
+  const [query, isRanked] = [withSince(baseQuery(selection), since), ranks(selection)];
   const top = TOPS.find((length) => length >= Number(selection.top)) ?? PAGE_TENANTS;
   /** @type {Page} One more tenant tells whether a ranking goes on. */
   const page = await read(`${routeOf(selection.meter)}?${query}&${isRanked ? `top=${top + 1}` : `limit=${PAGE_TENANTS}`}`, signal);
   const [listed, buckets] = [page.tenants.slice(0, top), page.tenants[0]?.buckets ?? []];
   const span = buckets.length ? spanOf(buckets) : null;
-  const earlier = span && page.exact ? periodBefore(span, selection) : null;
+  const earlier = span && page.exact && !since ? periodBefore(span, selection) : null;
   const [grand, before] = await Promise.all([
-    span && isRanked && addsUp(selection.measure) ? readGrand(selection, span, signal) : null,
+    span && isRanked && addsUp(selection.measure) ? readGrand(selection, span, since, signal) : null,
     earlier && attempt(readBefore(selection, earlier, listed.map(({ tenant }) => tenant), signal)),
   ]);
   /** @type {Row[]} */
@@ -136,10 +140,16 @@ export async function readTotals(selection, signal) {
     step: query.get("step") ?? "",
     before: before?.value?.span,
     uncompared: before?.failure,
+    isCut: Boolean(since),
+    /** The horizon, if the period before has wholly or partly expired. */
+    expiredBefore: since || before?.failure?.expiredBefore,
     tenantCount: isWhole ? rows.length : before?.value?.tenantCount,
     nextTop: isRanked && !isWhole ? TOPS.find((length) => length > top) : undefined,
   };
 }
+
+/** @type {(selection: Selection, signal: AbortSignal) => Promise<Totals>} */
+export const readTotals = (selection, signal) => unexpired((since) => readSince(selection, since, signal));
 
 /**
  * The meters of the selected tenants, with their dimensions.

@@ -3,8 +3,9 @@
 import { bars, idCounts } from "./bars.js";
 import { allTime, busiestMeter } from "./busiest.js";
 import { csvField, filePart, saveCsv } from "./csv.js";
-import { Failure, count, h, mayPass, read, refill, refreshing, setText, trouble } from "./dom.js";
+import { Failure, count, h, mayPass, name, read, refill, refreshing, setText, trouble } from "./dom.js";
 import { download } from "./download.js";
+import { HORIZON_MOVED, expiredNotice, unexpired, withSince } from "./horizon.js";
 import { howToSend, warning } from "./notices.js";
 import { UNITS, addDays, addressOf, choiceOf, periodLabel, queryOf, spanOf, todayIn } from "./period.js";
 import { groupRanking } from "./ranking.js";
@@ -118,7 +119,8 @@ async function ofMeter(reading, query) {
   const { readMeter, readings, whyEmpty } = await import("./meter.js").catch(notLoaded("meters"));
   /** @type {import("./meter.js").Ask} */
   const ask = (asked) => get(reading, "tenant/meter", asked);
-  return { ...await readMeter(ask, query), readings, explain: async () => [await whyEmpty(ask, reading.choice, pageOf(reading.tenant), reading.signal)] };
+  const report = await unexpired((since) => readMeter(ask, withSince(query, since)));
+  return { ...report, readings, explain: async () => [await whyEmpty(ask, reading.choice, pageOf(reading.tenant), reading.signal)] };
 }
 
 /** @type {(failure: Failure, reading: Reading) => HTMLElement | string} For too many cohorts, a link to fewer. */
@@ -190,6 +192,13 @@ function results(address) {
     if (report.source) list?.show(report.source, report.isEmpty);
     refill(empty, report.isEmpty ? await report.explain() : null);
   };
+  /** @type {(horizon: string, reading: Reading) => void} Keeps the lead, which would otherwise show 0 ids. */
+  const showExpired = (horizon, { tenant, choice }) => {
+    lead.hidden = false;
+    lead.prepend(total);
+    refill(total, h("span", { class: "total" }, "Expired"), " readings of ", name(choice.meter));
+    refill(problem, expiredNotice(horizon, choice.tz, (kept) => `${pageOf(tenant)}?${addressOf({ ...choice, ...kept })}`));
+  };
   /** @type {(failure: Failure, reading: Reading) => void} */
   const fail = (failure, reading) => {
     if (!mayPass(failure)) shown = undefined;
@@ -197,6 +206,7 @@ function results(address) {
     lead.hidden ||= !shown;
     below.hidden = !shown?.source;
     if (!shown) list?.stop();
+    if (failure.expiredBefore) return showExpired(failure.expiredBefore, reading);
     const box = trouble(shown ? `${failure.message}. The numbers below are old.` : failure.message, failure.detail);
     box.append(remedyOf(failure, reading));
     refill(problem, box, shown ? warning(shown) : null);
@@ -272,6 +282,7 @@ export function usage(tenant, address, session) {
   const restart = () => {
     running.abort();
     const { signal } = (running = new AbortController());
+    addEventListener(HORIZON_MOVED, restart, { signal });
     refreshing(() => load(signal), signal);
   };
   const begin = () => {

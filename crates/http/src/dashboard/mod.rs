@@ -52,6 +52,7 @@ const FILES: &[File] = &[
     module!("decimal.js"),
     module!("dom.js"),
     module!("download.js"),
+    module!("horizon.js"),
     module!("look-up.js"),
     module!("notices.js"),
     module!("overview.js"),
