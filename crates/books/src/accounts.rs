@@ -18,6 +18,7 @@ use serde::Deserialize;
 use crate::error::{At, Error};
 use crate::index::{Digests, Record};
 use crate::manifest::Manifest;
+use crate::periods::Periods;
 use crate::sort::{SORT_BYTES_MAX, Sorted, Sorter};
 
 /// A tenant's digests, summed over its open periods.
@@ -30,12 +31,12 @@ pub(crate) struct Balance {
     pub digests: Digests,
     /// Whether the tenant was billed in any period, open or final, after the erased periods.
     pub is_billed: bool,
-    /// The sum of all digests in the final periods after the erased periods.
+    /// The sum of all digests in the final periods after the erased and the expired periods.
     final_digest: Digest,
 }
 
 impl Balance {
-    /// Whether final periods have usage that was neither refunded nor erased.
+    /// Whether final periods have usage that is not refunded, erased or expired.
     pub(crate) fn has_final_usage(&self) -> bool {
         self.final_digest != Digest::default()
     }
@@ -109,7 +110,7 @@ fn each_line(
 pub(crate) fn balances(
     closed: &[&Manifest],
     indexes: &[PathBuf],
-    open: &Range<usize>,
+    periods: &Periods,
     mut visit: impl FnMut(&Record),
 ) -> Result<Balances, Error> {
     let mut balances = Balances::new();
@@ -130,14 +131,14 @@ pub(crate) fn balances(
         let balance = balances.entry(record.tenant).or_default();
         let is_erased = record.period < balance.erased_periods;
         balance.is_billed |= !is_erased;
-        if open.contains(&record.period) {
+        if periods.open.contains(&record.period) {
             let sum = if is_erased {
                 &mut balance.erased
             } else {
                 &mut balance.digests
             };
             sum.add_all(&record.digests);
-        } else if !is_erased {
+        } else if !is_erased && record.period >= periods.expired {
             balance.final_digest += record.digests.sum();
         }
         Ok(())

@@ -30,10 +30,12 @@ use crate::plan::{Plan, Request};
 use crate::service::{Names, PARALLEL_MAX, Service};
 use crate::survey::{Survey, Task};
 use crate::tenant::{Outcome, Run, Tenant};
-use crate::{meter_checks, neighbours};
+use crate::{expiry, meter_checks, neighbours};
 
 /// How many tenants may be buffered while an earlier, large tenant is still being closed.
 const AHEAD_MAX: usize = 64;
+/// How often a run starts again because the horizon has risen.
+const RESTARTS_MAX: usize = 3;
 
 /// The options of [`close`].
 #[derive(Debug, Clone, Default)]
@@ -172,6 +174,8 @@ struct Collector<'a> {
     manifest: Manifest,
     unfinished: Unfinished,
     makes_final: bool,
+    /// Whether a period that is read becomes final, so that no later closing can complete it.
+    is_last_read: bool,
     losses: Vec<String>,
     omissions: Omissions,
     /// The result of [`vanished`], without the tenants that have turned out to be erased.
@@ -188,7 +192,7 @@ impl Collector<'_> {
             self.tenants_left
         )));
         match outcome {
-            Outcome::Drafted { is_busy: true, .. } if self.makes_final => {
+            Outcome::Drafted { is_busy: true, .. } if self.is_last_read => {
                 return Err(Error::Busy(tenant));
             }
             Outcome::Drafted {
@@ -241,6 +245,7 @@ impl Collector<'_> {
     }
 }
 
+/// Writes a new closing, and starts again if a period expires meanwhile.
 async fn close_new(
     options: &Options,
     closings: Vec<Closing>,
@@ -248,17 +253,52 @@ async fn close_new(
     on_event: &OnEvent,
 ) -> Result<Closing, Error> {
     manifest.previous = closings.last().map(|closing| closing.hash.clone());
-    let service = Service::new(&options.url, &options.key, options.retry_for)?;
+    let service = Arc::new(Service::new(&options.url, &options.key, options.retry_for)?);
+    let (closings, mut horizon) = (Arc::from(closings), service.horizon().await?);
+    let mut restarts = 0;
+    loop {
+        match attempt(
+            options,
+            &service,
+            &closings,
+            manifest.clone(),
+            horizon,
+            on_event,
+        )
+        .await
+        {
+            Err(error) if error.reported_horizon() > horizon && restarts < RESTARTS_MAX => {
+                horizon = error.reported_horizon();
+                restarts += 1;
+            }
+            result => return result,
+        }
+    }
+}
+
+async fn attempt(
+    options: &Options,
+    service: &Arc<Service>,
+    closings: &Arc<[Closing]>,
+    manifest: Manifest,
+    horizon: Option<Timestamp>,
+    on_event: &OnEvent,
+) -> Result<Closing, Error> {
     let closed = Vec::from_iter(closings.iter().map(|closing| &closing.manifest));
-    let periods = Periods::new(&closed, &manifest.period);
+    let mut periods = Periods::new(&closed, &manifest.period);
+    if let Some(horizon) = horizon
+        && let Some(warning) = expiry::skip_expired(&mut periods, &manifest, horizon)?
+    {
+        on_event(Event::Warning(&warning));
+    }
     let (previous, folder) = (closed.last().copied(), options.folder.as_path());
-    let (survey, names) = survey(&service, &manifest, &periods, options, on_event).await?;
+    let (survey, names) = survey(service, &manifest, &periods, options, on_event).await?;
     on_event(Event::Stage("reading the books"));
     let mut unfinished = Unfinished::begin((!options.dry_run).then_some(folder))?;
-    let indexes = unfinished.earlier_indexes(&closings)?;
+    let indexes = unfinished.earlier_indexes(closings)?;
     let (scratch, measure) = (unfinished.dir().to_owned(), survey.measure);
     let mut omissions = Omissions::new(&periods);
-    let balances = accounts::balances(&closed, &indexes, &periods.open, |record| {
+    let balances = accounts::balances(&closed, &indexes, &periods, |record| {
         omissions.add_record(record);
     })?;
     let vanished = vanished(&names, &periods, &balances);
@@ -267,6 +307,7 @@ async fn close_new(
     let accounts = Accounts::sort(indexes, |tenant| tasks.contains_key(tenant), &scratch)?;
     let mut collector = Collector {
         makes_final: manifest.final_before != previous.and_then(|last| last.final_before.clone()),
+        is_last_read: manifest.is_final(&periods[periods.open.start].to),
         manifest,
         unfinished,
         losses: Vec::new(),
@@ -277,11 +318,11 @@ async fn close_new(
     };
     let on_page = Arc::clone(on_event);
     let run = Run {
-        service,
+        service: Arc::clone(service),
         measure,
         runtime: Handle::current(),
         periods,
-        closings,
+        closings: Arc::clone(closings),
         scratch,
         recheck: options.recheck,
         refund_missing: options.refund_missing,

@@ -6,6 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use headcount_client::{ClientError, ReadError};
+use jiff::Timestamp;
 use thiserror::Error;
 
 /// The maximum number of losses in an error. The run stops there, because with a wrong URL every
@@ -58,6 +59,29 @@ pub enum Error {
          the service is right, --refund-missing closes the period anyway"
     )]
     NoBilledMeter,
+    /// A period that is closed, but not final, begins before the service's horizon.
+    #[error(
+        "readings before {horizon} have expired, but their periods are not final in these books, \
+         so nothing was closed. To keep those periods as they were billed, add --final-before {to}"
+    )]
+    OpenPeriodExpired {
+        /// The service's horizon.
+        horizon: Timestamp,
+        /// The end of the last period that must become final.
+        to: String,
+    },
+    /// The period to close begins before the service's horizon.
+    #[error(
+        "the period begins at {from}, but readings before {horizon} have expired, so nothing was \
+         closed. Close the period against a restored backup from before the expiry, or leave the \
+         expired time unbilled and start a new folder with --from {horizon}"
+    )]
+    NewPeriodExpired {
+        /// The service's horizon.
+        horizon: Timestamp,
+        /// The start of the period.
+        from: String,
+    },
     /// An answer was not exact.
     #[error("an answer is not exact; see `headcount status`, then run the command again")]
     NotExact,
@@ -76,6 +100,14 @@ impl Error {
     pub(crate) fn damaged(path: &Path, why: impl ToString) -> Self {
         let (path, why) = (path.to_owned(), why.to_string());
         Self::Damaged { path, why }
+    }
+
+    /// The horizon, if the service refused a read as expired.
+    pub(crate) fn reported_horizon(&self) -> Option<Timestamp> {
+        match self {
+            Self::Service(error) | Self::Tenant(_, error) => error.expired_before()?.parse().ok(),
+            _ => None,
+        }
     }
 }
 

@@ -15,6 +15,7 @@ mod diff;
 mod draft;
 mod entries;
 mod error;
+mod expiry;
 mod folder;
 mod index;
 mod losses;

@@ -39,11 +39,13 @@ fn rank_of(found: &MeterValue) -> Option<(Reverse<u64>, u64)> {
     Some((Reverse(found.revision), time_ms(&found.time).ok()?))
 }
 
-/// Whether each meter of a billed version now has a different version of equal or better rank.
+/// Whether each meter of a billed version now has a different version of equal or better rank. An
+/// expired version is dated before every open period, so only its revision matters.
 fn has_successor(billed: &Version, found: &ReadingLookup) -> bool {
-    let mut ranks = billed
-        .meters()
-        .map(|meter| found.meters.get(meter).and_then(rank_of));
+    let mut ranks = billed.meters().map(|meter| match found.expired.get(meter) {
+        Some(revision) => Some((Reverse(*revision), 0)),
+        None => found.meters.get(meter).and_then(rank_of),
+    });
     ranks.all(|now| now.is_some_and(|now| now <= rank(billed))) && !is_back(billed, found)
 }
 

@@ -27,8 +27,10 @@ pub(crate) struct Periods {
     all: Vec<Period>,
     /// For each meter, the ranges of periods that bill it with any measure, in order.
     billed: BTreeMap<String, Vec<Range<usize>>>,
-    /// The periods that were not final before this closing.
+    /// The periods that were not final before this closing, and have not expired.
     pub open: Range<usize>,
+    /// The number of periods that begin before the service's horizon.
+    pub expired: usize,
 }
 
 impl Index<usize> for Periods {
@@ -62,6 +64,7 @@ impl Periods {
             |period: &Period| closed.last().is_some_and(|last| last.is_final(&period.to));
         Self {
             open: all[..closed.len()].partition_point(is_final)..all.len(),
+            expired: 0,
             all,
             billed,
         }

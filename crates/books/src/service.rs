@@ -11,6 +11,7 @@ use headcount_client::{
     ReadingLookup, ReadingsPage, ReadingsRequest, Retries, UsageRequest,
 };
 use headcount_model::{Aggregate, Decimal};
+use jiff::Timestamp;
 
 use crate::error::Error;
 use crate::manifest::Tenants;
@@ -127,6 +128,18 @@ impl Service {
             pages: PublicClient::new(url)?.with_key(key)?,
             retry_for,
         })
+    }
+
+    /// The instant before which readings have expired. A proxy may block this route; a read of an
+    /// expired period then reports the horizon.
+    pub(crate) async fn horizon(&self) -> Result<Option<Timestamp>, Error> {
+        let answer = match self.retried(|| self.pages.horizon()).await {
+            Err(error) if is_unsupported(&error) || error.is_foreign() => return Ok(None),
+            answer => answer?,
+        };
+        answer.exact.then_some(()).ok_or(Error::NotExact)?;
+        let parsed = answer.expired_before.map(|text| text.parse()).transpose();
+        parsed.map_err(|why| ClientError::Unexpected(format!("the horizon: {why}")).into())
     }
 
     /// Calls `each` with the total of a single tenant, or of every selected tenant with the meter.

@@ -30,7 +30,8 @@ pub(crate) struct Found {
 /// A tenant that must be closed.
 pub(crate) struct Task {
     pub balance: Balance,
-    /// `None` if the service omitted the tenant, which is erased, hidden from the key, or empty.
+    /// `None` if the service omitted the tenant, which is erased, hidden from the key, or has no
+    /// readings left.
     pub found: Option<Found>,
     /// The periods that are open for this tenant.
     pub open: Range<usize>,

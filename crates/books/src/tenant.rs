@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use headcount_client::{ClientError, ReadingsPage};
@@ -37,12 +38,12 @@ const BATCH_CHANGES_MAX: usize = 1 << 10;
 
 /// What all tenants of a run share.
 pub(crate) struct Run {
-    pub service: Service,
+    pub service: Arc<Service>,
     /// The digest, or the count if the service has no digests.
     pub measure: Aggregate,
     pub runtime: Handle,
     pub periods: Periods,
-    pub closings: Vec<Closing>,
+    pub closings: Arc<[Closing]>,
     pub scratch: PathBuf,
     pub recheck: bool,
     pub refund_missing: bool,
@@ -96,7 +97,8 @@ struct Losses {
     /// Whether a reading that the list lacked has been posted again since.
     is_outdated: bool,
     /// Whether a lookup found a version of an unlisted reading. That version may be newer than the
-    /// list, and than the digests that were read before the list.
+    /// list, and than the digests that were read before the list. An expired version may even be
+    /// the billed one, if the horizon has risen; the service then refuses the digests.
     has_unlisted_versions: bool,
 }
 
@@ -379,7 +381,7 @@ impl Tenant<'_> {
                 let found = id_to_look_up(&change).and_then(|_| lookups.next());
                 if let Some(found) = found {
                     losses.is_outdated |= is_back(&change.version, found);
-                    losses.has_unlisted_versions |= !found.meters.is_empty();
+                    losses.has_unlisted_versions |= found.meters.len() + found.expired.len() > 0;
                 }
                 let (line, loss) = judge(change, found, &self.account.voided);
                 losses.has_any |= loss.is_some();

@@ -4,6 +4,7 @@
 //! they were.
 
 mod example;
+mod expiry;
 mod model;
 mod omissions;
 mod requests;
@@ -134,6 +135,10 @@ fn by_value(entries: &[Value]) -> BTreeMap<String, i64> {
 
 /// Sends a request as it is, and returns the whole response.
 fn exchange(url: &str, line: &str, body: &str) -> String {
+    // A closing that starts again drops its other connections, perhaps before their requests.
+    if line.is_empty() {
+        return String::new();
+    }
     let mut node = TcpStream::connect(url.trim_start_matches("http://")).expect("connected");
     let (line, length) = (line.trim_end(), body.len());
     let head =

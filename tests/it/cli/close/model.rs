@@ -1,4 +1,4 @@
-//! Random readings, corrections, voids and flags, compared with a model of the books.
+//! Random readings, corrections, voids, expiries and flags, compared with a model of the books.
 //!
 //! Invariant: the model knows only what was posted. It reads neither the service nor the folder.
 
@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
-use super::{Books, Node, by_value, items, parsed, post};
+use super::{Books, Node, by_value, items, output, parsed, post};
 use crate::checker::Dice;
 
 const FIRST_MONTH: u64 = 3;
@@ -185,8 +185,19 @@ fn has_gap(periods: &[Period]) -> bool {
     })
 }
 
+/// Expires all or a part of a closed month. Returns the number of periods that must become final.
+fn expire(node: &Node, month: u64, dice: &mut Dice) -> u64 {
+    let last = FIRST_MONTH.max(month - 1 - dice.below(3));
+    let (month, day) = dice.of(&[(last, 2), (last + 1, 1)]);
+    output(
+        node.url(),
+        &format!("expire --before {} --yes --force", time(month, day)),
+    );
+    last + 1 - FIRST_MONTH
+}
+
 /// Returns the number of closings whose open periods had a gap.
-async fn close_months(node: &Node, seed: u64) -> usize {
+async fn close_months(node: &Node, seed: u64, expires: bool) -> usize {
     let mut with_gaps = 0;
     let (mut dice, books, tenant) = (Dice::seeded(seed), Books::new(), &format!("t{seed}"));
     let (mut service, mut periods) = (Service::default(), Vec::new());
@@ -203,13 +214,20 @@ async fn close_months(node: &Node, seed: u64) -> usize {
             is_grouped: !by.is_empty(),
             ..Period::default()
         });
+        let mut final_count = 0;
+        if expires && month > FIRST_MONTH && dice.below(2) == 0 {
+            final_count = expire(node, month, &mut dice);
+            first_open = first_open.max(final_count as usize);
+        }
         with_gaps += usize::from(has_gap(&periods[first_open..]));
         let open = periods[first_open..].iter_mut();
         let expected = Vec::from_iter(open.flat_map(|open| open.close(&service, tenant, month)));
         if dice.below(3) == 0 {
-            let count = 1 + dice.below(periods.len() as u64);
-            flags += &format!(" --final-before {}", time(FIRST_MONTH + count, 1));
-            first_open = first_open.max(count as usize);
+            final_count = final_count.max(1 + dice.below(periods.len() as u64));
+        }
+        if final_count > 0 {
+            flags += &format!(" --final-before {}", time(FIRST_MONTH + final_count, 1));
+            first_open = first_open.max(final_count as usize);
         }
         let ran = books.close(node.url(), &flags);
         assert!(
@@ -237,7 +255,15 @@ async fn closings_add_up_to_what_counts_whatever_changes_between_them() {
     let is_long = std::env::var_os("HEADCOUNT_TEST_LONG").is_some();
     let mut with_gaps = 0;
     for seed in 0..if is_long { 100 } else { 8 } {
-        with_gaps += close_months(&node, seed).await;
+        with_gaps += close_months(&node, seed, false).await;
     }
     assert!(with_gaps >= 5, "only {with_gaps} closings had a gap");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_expiry_changes_no_row_of_a_later_period() {
+    let is_long = std::env::var_os("HEADCOUNT_TEST_LONG").is_some();
+    for seed in 0..if is_long { 40 } else { 4 } {
+        close_months(&Node::start(&["--partitions", "2"]), seed, true).await;
+    }
 }

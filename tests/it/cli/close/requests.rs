@@ -25,7 +25,7 @@ async fn among_many_periods_only_the_changed_one_is_listed() {
     books.close(node.url(), "--meter cost --from 2025-05-10 --to 2025-05-11");
     for day in 12..=22 {
         let sent = requests(&node, &books, &format!("--to 2025-05-{day}"));
-        assert_eq!(sent.len(), 4, "two digests, the names and a list: {sent:?}");
+        assert_eq!(sent.len(), 5, "horizon, two digests, names, list: {sent:?}");
     }
     // These leave the sum and the count as they are.
     post(&node, "/readings/voids", items("a", 13, 1)).await;
@@ -35,7 +35,7 @@ async fn among_many_periods_only_the_changed_one_is_listed() {
     assert_eq!(lists.len(), 1, "{lists:?}");
     assert!(lists[0].contains("from=2025-05-13") && lists[0].contains("to=2025-05-14"));
     assert_eq!(books.billed("a"), by_value(&listed(&node, "a", "").await));
-    assert_eq!(requests(&node, &books, "--to 2025-05-24").len(), 3);
+    assert_eq!(requests(&node, &books, "--to 2025-05-24").len(), 4);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -66,7 +66,7 @@ async fn many_voids_take_few_requests() {
     books.close(node.url(), MAY);
     post(&node, "/readings/voids", items("a", 0, 1_100)).await;
     let sent = requests(&node, &books, "--to 2025-07-01").len();
-    assert!(sent <= 10, "{sent}");
+    assert!(sent <= 11, "{sent}");
     assert_eq!(books.csv()[1..], ["a,cost,05-01,06-01,-1100,-1100,true,1"]);
 }
 
@@ -77,7 +77,10 @@ async fn a_service_without_digests_has_all_open_periods_listed() {
     let older = server(move |(line, _), _| {
         if line.contains("measure=digest") {
             answer("400 Bad Request", "", "")
-        } else if line.contains(" /meters?") || line.contains("/by-id?") {
+        } else if [" /meters?", "/by-id?", " /expire?"]
+            .iter()
+            .any(|path| line.contains(path))
+        {
             answer("404 Not Found", "", "")
         } else {
             exchange(&url, line, "")
@@ -93,5 +96,5 @@ async fn a_service_without_digests_has_all_open_periods_listed() {
     books.close(&older.url, "--to 2025-07-01");
     assert_eq!(books.billed("a"), by_value(&listed(&node, "a", "").await));
     // After an upgrade, the stored digests are the service's.
-    assert_eq!(requests(&node, &books, "--to 2025-08-01").len(), 3);
+    assert_eq!(requests(&node, &books, "--to 2025-08-01").len(), 4);
 }
