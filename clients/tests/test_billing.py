@@ -41,14 +41,18 @@ class Shop:
         meters = ["--meter=tokens", f"--meter={USERS}"]
         run("headcount", "close", "books/tenant-acme", "--tenant=acme", f"--to={end}", *meters, *flags, **self.options)
 
-    def bill(self, today, *rows, content=None, status=0):
+    def bill(self, today, *rows, content=None, status=0, final_before=None):
         (self.home / "rows.csv").write_bytes("\n".join([HEADER, *rows]).encode() if content is None else content)
         command = [PYTHON, "-B", "bill.py", "rows.csv", "books", f"--today={today}"]
+        command += [f"--final-before={final_before}"] if final_before else []
         done = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_MAX_S, **self.options)
         assert done.returncode == status and "Traceback" not in done.stderr, done.stderr
         lines, self.errors = [json.loads(line) for line in done.stdout.splitlines()], done.stderr
         assert len({line["key"] for line in lines}) == len(lines)
         return lines
+
+    def expire(self, before):
+        run("headcount", "expire", f"--before={before}", "--tz=UTC", "--yes", "--force", **self.options)
 
     def edit(self, name, old, new):
         path = self.home / name
@@ -213,6 +217,36 @@ def test_a_bad_row_is_named_and_stops_only_its_customer(shop):
     for text, error in {"": "header is missing", f"{HEADER},plan": "named plan", f'{HEADER}\n"a\nb': "line 2"}.items():
         assert shop.bill("2025-02-01", content=text.encode(), status=1) == []
         assert error in shop.errors
+
+
+def test_monthly_expiries_change_no_line_if_months_become_final_first(shop, tmp_path):
+    rows = ["acme,2025-01-31,Europe/Berlin,", "left,2025-01-01,Pacific/Auckland,2025-01-20"]
+    shop.post("2025-01-10", 3000, "left", user="bob")
+    for month in range(2, 8):
+        shop.post(f"2025-0{month}-10", 1000 * month, user="ann")
+    expected = Shop(shop.service, tmp_path / "twin").bill("2025-08-01", *rows)
+    for month in range(5, 9):
+        lines = shop.bill(f"2025-0{month}-01", *rows, final_before=f"2025-0{month - 2}-01")
+        assert shop.errors == ""
+        shop.expire(f"2025-0{month - 4}-01")
+    assert lines == expected
+
+
+def test_an_expiry_of_open_months_refunds_nothing_and_names_the_flag(shop):
+    row, horizon = "acme,2025-01-01,Europe/Berlin,", "2025-02-01T00:00:00Z"
+    for month in [1, 2, 3]:
+        shop.post(f"2025-0{month}-10", 2000, user="ann")
+    issued = shop.bill("2025-04-01", row)
+    # In Berlin, this is an hour into February.
+    shop.expire(horizon)
+    shop.post("2025-03-11", 500, user="ann")
+    assert shop.bill("2025-05-01", row, status=1) == []
+    assert "--final-before 2025-03-01" in shop.errors
+    assert shop.bill("2025-05-01", row, final_before="2052-02-01", status=2) == []
+    lines = shop.bill("2025-05-01", row, "late,2025-01-15,UTC,", final_before=horizon, status=1)
+    assert re.search("final unread.*start a new folder.*not billed: late\n", shop.errors, re.S)
+    assert lines[: len(issued)] == issued
+    assert amounts(lines[len(issued) :], "tokens", "period") == ["2025-03-01 5.00"]
 
 
 def model_price(plan, tokens, users):

@@ -7,8 +7,9 @@ import json
 import sys
 from datetime import date, datetime
 from pathlib import Path
+from typing import Optional
 
-from books import Books, billed_tenants
+from books import Books, billed_tenants, timestamp
 from invoices import Line, make_invoices
 from subscriptions import Subscription, read_histories
 
@@ -16,10 +17,10 @@ from subscriptions import Subscription, read_histories
 PRECISION_DIGITS = 100
 
 
-def bill(books: Books, history: list[Subscription], today: date) -> list[Line]:
+def bill(books: Books, history: list[Subscription], today: date, final_before: Optional[datetime]) -> list[Line]:
     # A closing cannot be undone, so first check the rows against the existing books.
     books.issue(make_invoices(books.tenant, history, books.closings()))
-    books.close_due(history, today)
+    books.close_due(history, today, final_before)
     invoices = make_invoices(books.tenant, history, books.closings())
     books.issue(invoices)
     return [line for lines in invoices.values() for line in lines]
@@ -30,15 +31,19 @@ def main() -> None:
     parser.add_argument("subscriptions", type=Path, help="CSV with tenant, start, tz, cancelled and optionally plan")
     parser.add_argument("books", type=Path, help="directory with a folder for each tenant")
     parser.add_argument("--today", type=date.fromisoformat, help="close only the periods that end by this date")
+    parser.add_argument("--final-before", type=timestamp, help="stop adjusting the periods that start before this date")
     args = parser.parse_args()
+    if args.final_before and args.final_before.date() > (args.today or date.today()):
+        parser.error("--final-before is in the future, and would make every period final")
     decimal.getcontext().prec = PRECISION_DIGITS
     try:
         histories, errors = read_histories(args.subscriptions.read_bytes(), billed_tenants(args.books))
     except (OSError, ValueError, csv.Error) as error:
         sys.exit(f"{args.subscriptions}: {error}")
     for tenant, history in histories.items():
+        today = args.today or datetime.now(history[0].zone).date()
         try:
-            lines = bill(Books(args.books, tenant), history, args.today or datetime.now(history[0].zone).date())
+            lines = bill(Books(args.books, tenant), history, today, args.final_before)
         except (OSError, ValueError) as error:
             errors.append((tenant, str(error)))
             continue

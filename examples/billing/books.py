@@ -3,9 +3,11 @@
 import hashlib
 import json
 import os
+import re
 import subprocess
-from datetime import date
+from datetime import date, datetime, tzinfo
 from pathlib import Path
+from typing import Optional
 from urllib.parse import quote, unquote
 
 from invoices import Closing, Invoices, changes, local
@@ -15,6 +17,23 @@ from subscriptions import Subscription, billing_months
 
 def billed_tenants(root: Path) -> set[str]:
     return {unquote(folder.name.removeprefix("tenant-")) for folder in root.glob("tenant-*")}
+
+
+def timestamp(text: str) -> datetime:
+    """Parses a date, or a time with an optional offset."""
+    # Before Python 3.11, a fraction needs three or six digits, and Z is no offset.
+    text = re.sub(r"\.\d+", lambda fraction: fraction[0].ljust(7, "0"), text)
+    return datetime.fromisoformat(text.replace("Z", "+00:00"))
+
+
+def final_flags(boundaries: list[str], before: datetime, zone: tzinfo) -> list[str]:
+    """Makes each period final that starts before `before`, because an expiry at that time would cut into it."""
+
+    def zoned(time: datetime) -> datetime:
+        return time if time.tzinfo else time.replace(tzinfo=zone)
+
+    ends = [end for start, end in zip(boundaries, boundaries[1:]) if zoned(timestamp(start)) < zoned(before)]
+    return [f"--final-before={ends[-1]}"] if ends else []
 
 
 class Books:
@@ -40,15 +59,18 @@ class Books:
             raise ValueError(f"{path} must be closed with --tenant {self.tenant!r}, by Headcount 0.6 or later")
         return closing
 
-    def close_due(self, history: list[Subscription], today: date) -> None:
+    def close_due(self, history: list[Subscription], today: date, final_before: Optional[datetime]) -> None:
         """Closes up to each month's end, starting where the books end."""
         closings = self.closings()
         start = closings[-1].end if closings else str(history[0].start)
+        boundaries = [*(closing.start for closing in closings), start]
         for month in billing_months(history, today):
             if local(start).date() < month.end <= today:
+                boundaries.append(str(month.end))
                 command = ["headcount", "close", f"--tenant={self.tenant}", f"--tz={history[0].zone}"]
                 command += [f"--from={start}", f"--to={month.end}", *(f"--meter={meter}" for meter in month.plan.tiers)]
                 command += [f"--by={','.join(GROUP_BY)}"] if GROUP_BY else []
+                command += final_flags(boundaries, final_before, history[0].zone) if final_before else []
                 if subprocess.run([*command, "--", str(self.folder)], stdout=subprocess.DEVNULL).returncode != 0:
                     raise ValueError(f"closing the period up to {month.end} failed; see the error above")
                 start = str(month.end)
