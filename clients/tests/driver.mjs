@@ -58,6 +58,7 @@ const methods = {
   void_readings: (tenant, ids) => client.voidReadings(tenant, ids),
   lookup_reading: (tenant, id) => client.lookupReading(tenant, id),
   readings: (tenant, given) => all(client.readings(tenant, { ...given, pageSize: 2 })),
+  horizon: () => client.horizon(),
   meters: (tenant) => client.meters(tenant),
   meter: (tenant, { meter, ...rest }) => client.meter(tenant, meter, { ...rest, pageSize: 2 }),
   meter_by_tenant: (prefix, { meter, at_least: atLeast, ...rest }) =>

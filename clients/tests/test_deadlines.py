@@ -22,7 +22,7 @@ READS = {{
     "count": ["a"], "counts": [["a"]], "lookup": ["a", 1], "usage": ["a", "2025-05-01"], "tenants": [],
     "cohorts": ["a", "2025-05-01"], "usage_by_tenant": ["2025-05-01"], "lookup_reading": ["a", 1], "readings": ["a"],
     "meters": ["a"], "meter": ["a", "tokens", "2025-05-01"], "meter_by_tenant": ["tokens", "2025-05-01"],
-    "meter_total": ["tokens", "2025-05-01"],
+    "meter_total": ["tokens", "2025-05-01"], "horizon": [],
 }}
 WRITES = {{"add", "add_reading", "flush", "close", "aclose", "void", "void_readings", "erase", "reopen", "spend"}}
 async def done(result):
@@ -52,7 +52,7 @@ const from = "2025-05-01", url = process.env.URL;
 const READS = {{
     count: ["a"], counts: [["a"]], lookup: ["a", 1], usage: ["a"], tenants: [], cohorts: ["a"], usageByTenant: [],
     lookupReading: ["a", 1], readings: ["a"], meters: ["a"], meter: ["a", "tokens"], meterByTenant: ["tokens"],
-    meterTotal: ["tokens"],
+    meterTotal: ["tokens"], horizon: [],
 }};
 const WRITES = [
     "constructor", "add", "addReading", "flush", "close", "void", "voidReadings", "erase", "reopen", "spend",
@@ -60,7 +60,7 @@ const WRITES = [
 assert.deepEqual(Object.getOwnPropertyNames(Client.prototype).sort(), [...WRITES, ...Object.keys(READS)].sort());
 async function read(client, name, options) {{
     const result = await client[name](...READS[name], {{ from, ...options }});
-    if (!result[Symbol.asyncIterator]) return result;
+    if (!result?.[Symbol.asyncIterator]) return result;
     for await (const row of result);
 }}
 async function expires(client, name = "count", options = {{}}) {{

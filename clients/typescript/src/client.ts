@@ -292,6 +292,19 @@ export class Client {
     }
   }
 
+  /** Returns the time before which readings have expired, in RFC 3339, or undefined if none have. */
+  async horizon(options?: ReadOptions): Promise<string | undefined> {
+    const call = begin(() => false, options);
+    try {
+      const answer = await this.#read<{ expired_before: string | null }>("/expire", new URLSearchParams(), call);
+      return exact(answer, answer.expired_before ?? undefined);
+    } catch (error) {
+      // A release without the route expires nothing.
+      if (error instanceof RequestError && error.status === 404 && !error.foreign) return undefined;
+      throw error;
+    }
+  }
+
   /** Returns the meters of a tenant. A list that the service has cut short is inexact. */
   async meters(tenant: string, options?: OptionsOrIndex): Promise<MeterNames[]> {
     const { path, query } = route("/items/{tenant}/meters", "/tenant/meters", { tenant: encodable(tenant) });

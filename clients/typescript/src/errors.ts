@@ -5,6 +5,8 @@
 import { isReading } from "./readings.js";
 import type { Item, Reading } from "./types.js";
 
+export const EXPIRED = "urn:headcount:problem:expired";
+
 /** The base of this package's errors. */
 export class HeadcountError extends Error {
   override name = "HeadcountError";
@@ -21,6 +23,8 @@ export class RequestError extends HeadcountError {
   readonly foreign: boolean;
   /** Why an item is invalid, such as `time-ahead`. Older releases of the service send no code. */
   readonly code?: string | undefined;
+  /** The service's horizon in RFC 3339, if a read or a spend was refused because its period begins earlier. */
+  readonly expiredBefore?: string | undefined;
 
   constructor(
     message: string,
@@ -40,9 +44,22 @@ export class RequestError extends HeadcountError {
   }
 }
 
+/** A read's period begins before `expiredBefore`, the service's horizon. Ask again from that time on. */
+export class ExpiredError extends RequestError {
+  override name = "ExpiredError";
+
+  constructor(
+    message: string,
+    override readonly expiredBefore: string,
+  ) {
+    super(message, { status: 410, type: EXPIRED });
+  }
+}
+
 /** A spend got no decision. After a missed deadline, `cause` is a `DeadlineError`. */
 export class SpendError extends RequestError {
   override name = "SpendError";
+  override readonly expiredBefore?: string | undefined;
 
   constructor(
     cause: RequestError | DeadlineError,
@@ -51,9 +68,10 @@ export class SpendError extends RequestError {
     /** Whether an attempt had an unknown outcome. If so, void the id, unless you serve the request anyway. */
     readonly mayCount: boolean,
   ) {
-    const { status, type, foreign, code }: Partial<RequestError> = cause;
+    const { status, type, foreign, code, expiredBefore }: Partial<RequestError> = cause;
     const advice = mayCount ? " (the reading may count: void its id unless you serve the request)" : "";
     super(cause.message + advice, { status, type, foreign, code, cause });
+    this.expiredBefore = expiredBefore;
   }
 }
 

@@ -2,6 +2,7 @@ export { Client } from "./client.js";
 export {
   DeadlineError,
   DeliveryError,
+  ExpiredError,
   HeadcountError,
   InexactError,
   KeptError,

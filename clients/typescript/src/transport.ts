@@ -6,7 +6,7 @@ import { Addresses, BY_NAME, isConnectTimeout, isUnsent } from "./addresses.js";
 import { isRenderSignal, uncached } from "./caching.js";
 import { Deadline, TIMER_MAX_MS } from "./deadline.js";
 import { parseEndpoint, USAGE, type Endpoint } from "./endpoints.js";
-import { RequestError } from "./errors.js";
+import { EXPIRED, ExpiredError, RequestError } from "./errors.js";
 import { Throttle } from "./log.js";
 import { explain } from "./routes.js";
 import { Session } from "./session.js";
@@ -24,6 +24,11 @@ const PASSWORD_REQUIRED =
   "put them into the URL, percent-encoded";
 /** How many addresses of a URL may hang, each for a whole timeout, before an attempt fails. */
 const TURNS_MAX = 4;
+/**
+ * The fields with revisions: `"revision":1` and `"expired":{"tokens":1}`. Within a string, the second quote would be
+ * escaped.
+ */
+const REVISIONS = /"revision":\s*\d+|"expired":\s*\{(?:\s*"(?:[^"\\]|\\.)*":\s*\d+,?)+/g;
 
 interface Pause {
   readyAt: number;
@@ -50,6 +55,7 @@ interface Doubt {
 interface Problem {
   detail?: string;
   type?: string;
+  expired_before?: unknown;
   errors?: { detail: string; code?: string }[];
 }
 
@@ -223,6 +229,9 @@ export class Transport {
       const isBasic = foreign && status === 401 && BASIC_CHALLENGE.test(response.headers.get("WWW-Authenticate") ?? "");
       const detail = (invalid ?? answer)?.detail ?? "the response is not from Headcount";
       const message = `${String(status)}: ${isBasic ? PASSWORD_REQUIRED : detail}`;
+      if (status === 410 && answer?.type === EXPIRED && typeof answer.expired_before === "string") {
+        return { error: new ExpiredError(message, answer.expired_before), retryAfterMs: 0 };
+      }
       return {
         error: new RequestError(message, { status, type: answer?.type, foreign, code: invalid?.code }),
         retryAfterMs: Math.min(retryAfter(response.headers.get("Retry-After") ?? ""), RETRY_AFTER_MAX_MS),
@@ -249,8 +258,8 @@ export function isAstray(error: RequestError): boolean {
 
 function parse(text: string): Problem | null {
   try {
-    // A revision may have too many digits for a number. Within a string, the second quote would be escaped.
-    const value: unknown = JSON.parse(text.replace(/"revision":\s*(\d+)/g, '"revision":"$1"'));
+    // A revision may have too many digits for a number. No meter has a colon in its name.
+    const value: unknown = JSON.parse(text.replace(REVISIONS, (field) => field.replace(/:\s*(\d+)/g, ':"$1"')));
     return typeof value === "object" ? value : null;
   } catch {
     return null;

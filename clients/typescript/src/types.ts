@@ -168,6 +168,8 @@ export interface MeterValue {
 export interface ReadingLookup {
   /** What counts, by meter. */
   meters: Record<string, MeterValue>;
+  /** Present if amounts have expired: the digits of each such meter's revision. Only a greater revision counts again. */
+  expired?: Record<string, string>;
   /** Whether the id is voided, and so never counts. */
   voided: boolean;
   /** Present if the tenant is erased. */
@@ -198,7 +200,7 @@ export interface MeterQuery extends Omit<Period, "measure"> {
   pageSize?: number;
 }
 
-/** Without `from` and `to`, a list has all readings. */
+/** Without `from` and `to`, a list has all readings that have not expired. */
 export interface ListQuery extends Partial<Pick<Period, "from" | "to" | "tz">>, Pick<MeterQuery, "where"> {
   /** Leaves out the values of other meters, and readings that have only those. */
   meter?: string | readonly string[];

@@ -400,7 +400,7 @@ class Client(_Base):
         deadline: float | None = None,
         flush: bool = True,
     ) -> Iterator[ListedReading]:
-        """Iterate over a tenant's readings by time, reading page by page. Without `start` and `end`, that is all.
+        """Iterate over a tenant's readings by time, reading page by page. `start` defaults to the `horizon`.
 
         The period and `where` are given as for `meter`. The argument `meter`, one name or many, leaves out the values
         of other meters, and readings that have only those.
@@ -408,6 +408,16 @@ class Client(_Base):
         selection = _meters.selection(_reads.period(start, end, None, tz, None), (), where, page_size)
         read = _meters.readings(tenant, meter, order, selection, self._transport.warnings.warn)
         return self._pages(read, Deadline(deadline), flush)
+
+    def horizon(self, *, deadline: float | None = None, flush: bool = True) -> datetime | None:
+        """Return the time before which readings have expired, or None if none have."""
+        try:
+            return self._read(_meters.horizon(), Deadline(deadline), flush)
+        except RequestError as error:
+            # A release without the route expires nothing.
+            if error.status == 404 and not error.foreign:
+                return None
+            raise
 
     def meters(self, tenant: Name, *, deadline: float | None = None, flush: bool = True) -> list[MeterNames]:
         """Return the meters of a tenant. A list that the service has cut short is inexact."""
@@ -730,7 +740,7 @@ class AsyncClient(_Base):
         deadline: float | None = None,
         flush: bool = True,
     ) -> AsyncIterator[ListedReading]:
-        """Iterate over a tenant's readings by time, reading page by page. Without `start` and `end`, that is all.
+        """Iterate over a tenant's readings by time, reading page by page. `start` defaults to the `horizon`.
 
         The period and `where` are given as for `meter`. The argument `meter`, one name or many, leaves out the values
         of other meters, and readings that have only those.
@@ -738,6 +748,16 @@ class AsyncClient(_Base):
         selection = _meters.selection(_reads.period(start, end, None, tz, None), (), where, page_size)
         read = _meters.readings(tenant, meter, order, selection, self._transport.warnings.warn)
         return self._pages(read, Deadline(deadline), flush)
+
+    async def horizon(self, *, deadline: float | None = None, flush: bool = True) -> datetime | None:
+        """Return the time before which readings have expired, or None if none have."""
+        try:
+            return await self._read(_meters.horizon(), Deadline(deadline), flush)
+        except RequestError as error:
+            # A release without the route expires nothing.
+            if error.status == 404 and not error.foreign:
+                return None
+            raise
 
     async def meters(self, tenant: Name, *, deadline: float | None = None, flush: bool = True) -> list[MeterNames]:
         """Return the meters of a tenant. A list that the service has cut short is inexact."""

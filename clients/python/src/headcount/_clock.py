@@ -10,7 +10,7 @@ from datetime import datetime
 
 from ._delivery import Row
 from ._readings import Amounts
-from ._reads import instant
+from ._times import instant
 from ._types import RequestError
 
 # How far the service lets a time be ahead of its clock.

@@ -8,12 +8,14 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
+from datetime import datetime
 from decimal import Decimal
 from urllib.parse import quote
 
 from . import _readings
 from ._log import log
-from ._reads import Read, begins_with, encodable, instant, is_tenant, route, understood
+from ._reads import Read, begins_with, encodable, is_tenant, route, understood
+from ._times import instant
 from ._transport import Json
 from ._types import (
     Amount,
@@ -71,6 +73,13 @@ def readings(
         raise ValueError("meter needs a name; without one it would select every reading")
     path, names = route("/items/{tenant}/readings", "/tenant/readings", tenant=tenant)
     return Read(path, decode, {**names, **params, "meter": chosen, "order": order}, is_tenant(tenant))
+
+
+def horizon() -> Read[datetime | None]:
+    def decode(answer: Json) -> datetime | None:
+        return None if answer["expired_before"] is None else instant(answer["expired_before"])
+
+    return Read("/expire", decode, {}, lambda _: False)
 
 
 def meters(tenant: Name) -> Read[list[MeterNames]]:
@@ -145,7 +154,7 @@ def _lookup(answer: Json) -> ReadingLookup:
         name: MeterValue(Decimal(it["value"]), instant(it["time"]), int(it["revision"]), it["dimensions"])
         for name, it in dict(answer["meters"]).items()
     }
-    return ReadingLookup(values, answer["voided"], answer.get("erased", False))
+    return ReadingLookup(values, answer["voided"], answer.get("erased", False), answer.get("expired", {}))
 
 
 def _listed(row: Json) -> ListedReading:

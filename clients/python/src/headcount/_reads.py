@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import contextlib
-import re
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
-from datetime import date, datetime
+from datetime import date
 from typing import Generic, TypeVar
 from urllib.parse import urlencode
 
 from ._names import text, texts
 from ._routes import Route, choose
+from ._times import instant
 from ._transport import Json
 from ._types import Bucket, Cohort, Cohorts, InexactError, Lookup, Name, RequestError, Step, TenantCount, Usage
 
@@ -168,10 +168,3 @@ def _usages(page: Json) -> list[Usage]:
 def _cohorts(answer: Json) -> Cohorts:
     rows = [Cohort(instant(it["from"]), instant(it["to"]), it["active"]) for it in answer["cohorts"]]
     return Cohorts(answer["tenant"], rows, answer.get("erased", False), answer.get("warnings", []))
-
-
-def instant(rfc3339: str) -> datetime:
-    if "." in rfc3339:
-        # Before Python 3.11, a fraction needs three or six digits.
-        rfc3339 = re.sub(r"\.\d+", lambda fraction: fraction[0].ljust(7, "0")[:7], rfc3339)
-    return datetime.fromisoformat(rfc3339.replace("Z", "+00:00"))

@@ -28,7 +28,8 @@ from ._pool import AsyncPool, Pool
 from ._routes import explain
 from ._session import Session
 from ._streams import Attempt
-from ._types import RequestError
+from ._times import instant
+from ._types import EXPIRED, ExpiredError, RequestError
 
 BACKOFF_MIN_S = 0.05
 BACKOFF_MAX_S = 2.0
@@ -301,6 +302,9 @@ def _judge(path: str, field: str, outcome: httpx.Response | Exception) -> Json |
     status = outcome.status_code
     if is_foreign and status == 401 and BASIC_CHALLENGE.search(outcome.headers.get("WWW-Authenticate", "")):
         detail = PASSWORD_REQUIRED
+    if status == 410 and body.get("type") == EXPIRED:
+        with contextlib.suppress(ValueError):
+            return ExpiredError(detail, instant(str(body.get("expired_before"))))
     code = None
     if path == "/spend" and not is_foreign and (invalid := body.get("errors")):
         detail, code = invalid[0]["detail"], invalid[0].get("code")

@@ -9,6 +9,8 @@ from decimal import Decimal
 from typing import Any, Literal, NamedTuple, SupportsIndex, Union
 from uuid import UUID
 
+EXPIRED = "urn:headcount:problem:expired"
+
 # A tenant or an id. An integer, also one of NumPy, stands for its digits, and a UUID for its `str`.
 Name = Union[str, SupportsIndex, UUID]
 Step = Literal["15m", "hour", "day", "week", "month", "year"]
@@ -135,6 +137,8 @@ class ReadingLookup:
     meters: dict[str, MeterValue]
     voided: bool = False
     erased: bool = False
+    # The revision of each meter whose amount has expired. Only a greater revision counts again.
+    expired: dict[str, int] = field(default_factory=dict)
 
     def __bool__(self) -> bool:
         return bool(self.meters)
@@ -254,6 +258,9 @@ class RequestError(HeadcountError):
     `code` says why an item is invalid, such as `time-ahead`. Older releases of the service send no code.
     """
 
+    # The service's horizon, if a read or a spend was refused because its period begins earlier.
+    expired_before: datetime | None = None
+
     def __init__(
         self,
         detail: str,
@@ -281,6 +288,17 @@ class RequestError(HeadcountError):
         return self.detail if self.status is None else f"{self.status}: {self.detail}"
 
 
+class ExpiredError(RequestError):
+    """A read's period begins before `expired_before`, the service's horizon. Ask again from that time on."""
+
+    expired_before: datetime
+
+    def __init__(self, detail: str, expired_before: datetime) -> None:
+        super().__init__(detail, 410, EXPIRED)
+        self.args = (detail, expired_before)
+        self.expired_before = expired_before
+
+
 class SpendError(RequestError):
     """A spend got no decision. `time` is the reading's time.
 
@@ -292,6 +310,7 @@ class SpendError(RequestError):
         self.args = (reason, time, may_count)
         self.time = time
         self.may_count = may_count
+        self.expired_before = reason.expired_before
 
     def __str__(self) -> str:
         advice = " (the reading may count: void its id unless you serve the request)" if self.may_count else ""
