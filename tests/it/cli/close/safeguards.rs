@@ -156,6 +156,30 @@ async fn a_lost_reading_that_arrives_between_list_and_lookup_is_not_refunded() {
     }
 }
 
+/// The reason for the order of the steps in docs/forgetting.md.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_closing_links_a_name_to_its_alias_unless_the_period_was_final_before() {
+    let (node, first, late) = (Node::start(&[]), Books::new(), Books::new());
+    let post_as = async |user: &str, revision| {
+        let mut named = reading("a", 1, "05-10", 5, revision);
+        named["dimensions"] = json!({"user": user});
+        post(&node, "/readings", named).await;
+    };
+    post_as("ann", 0).await;
+    first.close(node.url(), &format!("{MAY} --final-before 2025-06-01"));
+    late.close(node.url(), MAY);
+    post_as("alias", 1).await;
+    for (books, expected) in [
+        (first, json!([])),
+        (late, json!([["1", "ann"], ["1", "alias"]])),
+    ] {
+        books.close(node.url(), "--to 2025-07-01 --final-before 2025-06-01");
+        let june = super::entries(&books.closings()[1]).into_iter();
+        let users = june.map(|entry| json!([entry["id"], entry["dimensions"]["user"]]));
+        assert_eq!(users.collect::<serde_json::Value>(), expected);
+    }
+}
+
 #[test]
 fn the_rule_for_line_ends_is_added_once_to_the_users_own_attributes() {
     let (node, books) = (Node::start(&[]), Books::new());
