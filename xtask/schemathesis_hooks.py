@@ -32,6 +32,8 @@ def fit_meters(case: schemathesis.Case) -> None:
     valid = {"meter": "cost", "by": "model", "where": ["model:l"], "at_least": "1", "dimensions": "model=type"}
     for parameters in case.query, case.path_parameters:
         parameters.update({name: valid[name] for name in valid.keys() & parameters.keys()})
+    if "since" in case.query:
+        case.query["since"] = "2025-05-02"
     for name in "cursor", "values", "revision_field":
         case.query.pop(name, None)
     if "of" in case.query or case.query.get("measure") == "distinct":

@@ -13,7 +13,7 @@ use utoipa::IntoParams;
 
 use super::ids::cohorts::{CohortsAnswer, get_cohorts};
 use super::ids::items::{self, ItemAnswer};
-use super::ids::usage::{self, MeasureParams, PeriodParams, UsageAnswer};
+use super::ids::usage::{self, MeasureParams, PeriodParams, SinceParam, UsageAnswer};
 use super::metering::meters::{self, MeterAnswer, MetersAnswer};
 use super::metering::reading_list::{self, ListParams, ReadingsAnswer};
 use super::metering::reading_lookup::{self, ReadingAnswer};
@@ -211,7 +211,9 @@ pub(crate) async fn get_meters_by_query(
     get,
     path = "/tenant/meter",
     tag = "meters",
-    params(TenantQuery, MeterInQuery, PeriodParams, SelectionParams, ReadParams, TopParam),
+    params(
+        TenantQuery, MeterInQuery, PeriodParams, SelectionParams, ReadParams, TopParam, SinceParam,
+    ),
     responses(
         (status = 200, description = "The meter of the tenant.", body = MeterAnswer),
         ReadProblems,

@@ -55,6 +55,18 @@ pub(crate) struct PeriodParams {
     tz: Option<String>,
 }
 
+/// The part of a meter's period that is read.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Query)]
+#[expect(dead_code, reason = "used only for the OpenAPI description")]
+pub(crate) struct SinceParam {
+    /// Leaves out the time before this date or instant, which must be earlier than `to`. Steps
+    /// still count from `from`, so the first bucket may be cut short. After a 410, pass
+    /// `expired_before` to read the rest of the period.
+    #[param(nullable = false)]
+    since: Option<String>,
+}
+
 /// The measure of a read of usage.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -390,6 +402,10 @@ pub(crate) fn schedule_from(
     let schedule = match zone {
         Some(_) => Schedule::new_at(resolution, asked, now),
         None => Schedule::following_from_at(resolution, asked, now),
+    };
+    let schedule = match params.one("since")? {
+        Some(since) => schedule.and_then(|whole| whole.since(since)),
+        None => schedule,
     };
     schedule.map_err(|error| invalid(&error))
 }

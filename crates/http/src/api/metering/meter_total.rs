@@ -12,7 +12,7 @@ use super::fold::Total;
 use super::meter_reads::MeterReads;
 use super::meters::{Measured, MeterFrame, MeterGroup, MeterParam, Writer};
 use crate::api::ids::tenants::spans;
-use crate::api::ids::usage::{PeriodParams, schedule_at};
+use crate::api::ids::usage::{PeriodParams, SinceParam, schedule_at};
 use crate::api::openapi_types::{ExpiredPeriod, KeyProblems, ReadParams, ReadProblems};
 use crate::app::App;
 use crate::connection::caller::Caller;
@@ -74,7 +74,9 @@ pub(crate) struct MeterTotal<'a> {
     get,
     path = "/meters/{meter}/total",
     tag = "meters",
-    params(MeterParam, PeriodParams, TotalParams, TopParam, ReadParams),
+    params(
+        MeterParam, PeriodParams, TotalParams, TopParam, ReadParams, SinceParam,
+    ),
     responses(
         (status = 200, description = "The total of the tenants.", body = MeterTotal),
         ReadProblems,

@@ -14,7 +14,7 @@ use utoipa::{IntoParams, ToSchema};
 use super::fold::{TopGroups, TopTenants};
 use super::meter_reads::{MeterReads, ReservedRead};
 use crate::api::ids::tenants::spans;
-use crate::api::ids::usage::{PeriodParams, schedule_at};
+use crate::api::ids::usage::{PeriodParams, SinceParam, schedule_at};
 use crate::api::openapi_types::{
     ExpiredPeriod, KeyProblems, ReadParams, ReadProblems, TenantParam,
 };
@@ -310,7 +310,9 @@ impl<'a> Writer<'a> {
     get,
     path = "/items/{tenant}/meters/{meter}",
     tag = "meters",
-    params(TenantParam, MeterParam, PeriodParams, SelectionParams, ReadParams, TopParam),
+    params(
+        TenantParam, MeterParam, PeriodParams, SelectionParams, ReadParams, TopParam, SinceParam,
+    ),
     responses(
         (status = 200, description = "The meter of the tenant.", body = MeterAnswer),
         ReadProblems,
@@ -374,7 +376,9 @@ pub(crate) async fn get_meter(
     get,
     path = "/meters/{meter}",
     tag = "meters",
-    params(MeterParam, PeriodParams, SelectionParams, RunParams, ReadParams, TopParam),
+    params(
+        MeterParam, PeriodParams, SelectionParams, RunParams, ReadParams, TopParam, SinceParam,
+    ),
     responses(
         (status = 200, description = "A page of tenants with their meter.", body = MeterRun),
         ReadProblems,
