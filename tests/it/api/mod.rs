@@ -7,6 +7,7 @@ pub(crate) mod bodies;
 pub(crate) mod distinct;
 pub(crate) mod edge;
 pub(crate) mod events;
+mod expiry;
 pub(crate) mod fair_usage;
 pub(crate) mod limits;
 pub(crate) mod meters;

@@ -187,3 +187,33 @@ async fn a_full_disk_still_refuses_and_uses_up_no_limit() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn only_spends_with_an_expired_limit_or_id_fail() {
+    let node = Node::start(&["--partitions", "3"]);
+    let old = |id| with(reading(id, 0), json!({"time": "2025-04-02T00:00:00Z"}));
+    let other_meter = with(old(101), json!({"values": {"cost": 1}}));
+    post(&node, "/readings", json!([old(100), other_meter])).await;
+    post(&node, "/expire?before=2025-05-01&tz=UTC", Value::Null).await;
+    let mixed: fn(u64) -> Value = |id| match id % 3 {
+        0 => with(limit(15), json!({"from": "2025-05-01"})),
+        1 => with(limit(15), json!({"from": "2025-04-30T23:59:59.999Z"})),
+        _ => with(limit(15), json!({"measure": "distinct", "of": "user"})),
+    };
+    let verdicts = json!({"new": 15, "limit-exceeded": 5, "expired": 40});
+    assert_eq!(race(&node, mixed).await, verdicts);
+    assert_eq!(total(&node).await, "15");
+    let both = with(reading(99, 0), json!({"limits": [mixed(0), limit(99)]}));
+    let refused = send(&node, &both).await;
+    refused.assert_problem(410, "expired");
+    assert_eq!(refused.json["expired_before"], "2025-05-01T00:00:00Z");
+    // A stub has the amount 0 and no dimensions, but this spend is no repeat of it.
+    let like_stub = with(reading(100, 0), json!({"dimensions": {}}));
+    assert_eq!(spend(&node, like_stub, mixed(0)).await, "id-used");
+    assert_eq!(spend(&node, reading(101, 0), mixed(0)).await, "new 0");
+    let metrics = node.get("/metrics").await.text;
+    for (outcome, count) in [("expired", 41), ("failed", 0)] {
+        let line = format!("headcount_spends_total{{outcome=\"{outcome}\"}} {count}\n");
+        assert!(metrics.contains(&line), "{line}");
+    }
+}
