@@ -17,6 +17,8 @@ pub(super) enum Doubt {
     NoItems,
     OnlyReadings,
     NoReadings,
+    /// The tenant has no readings from the horizon on, but may have had earlier ones.
+    NoRetainedReadings,
 }
 
 impl Doubt {
@@ -25,7 +27,13 @@ impl Doubt {
         let has_readings = async || Some(!client.meters(tenant).await.ok()?.is_empty());
         let doubt = async {
             if target == Target::ReadingVoids {
-                return (!has_readings().await?).then_some(Self::NoReadings);
+                if has_readings().await? {
+                    return None;
+                }
+                return Some(match client.horizon().await {
+                    Ok(horizon) if horizon.expired_before.is_some() => Self::NoRetainedReadings,
+                    _ => Self::NoReadings,
+                });
             }
             let request = CountsRequest {
                 tenants: vec![tenant.to_owned()],
@@ -48,6 +56,10 @@ impl Doubt {
                 "has only readings, which this leaves as they are: void them with --readings"
             }
             Self::NoReadings => "had no readings: check its name, or omit --readings for items",
+            Self::NoRetainedReadings => {
+                "had no readings, or only expired ones: check its name, or omit --readings for \
+                 items"
+            }
         };
         format!("the tenant {tenant:?} {what}")
     }

@@ -269,6 +269,7 @@ fn explain(request: &LossRequest, plan: &LossPlan) -> String {
         ));
     }
     text.push_str("Voids and erasures may be among the losses: their items then count again.\n");
+    text.push_str("So may an expiry: repeat your last `headcount expire` afterwards.\n");
     text.push_str(CHECK_FIRST);
     text
 }

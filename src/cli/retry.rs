@@ -73,6 +73,14 @@ pub(super) fn remedy(error: &ClientError) -> &'static str {
     }
 }
 
+/// Like [`remedy`], for a command that reads the period from `--from` on.
+pub(super) fn period_remedy(error: &ClientError) -> String {
+    match error.expired_before() {
+        Some(horizon) => format!("; use --from {horizon} or later"),
+        None => remedy(error).to_owned(),
+    }
+}
+
 /// Writes a warning to standard error.
 pub(super) fn warn(text: &str, json: bool) {
     if json {

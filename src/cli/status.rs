@@ -60,6 +60,9 @@ struct ClusterStatus {
     /// The coordinator that decides spends, while one holds the lock.
     #[serde(skip_serializing_if = "Option::is_none")]
     spend_lock: Option<SpendLockHolder>,
+    /// The horizon, if readings have expired.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expired_before: Option<String>,
     /// Why no replica answers exactly, by partition.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     partitions_down: BTreeMap<u16, String>,
@@ -122,6 +125,7 @@ impl ClusterStatus {
             wrong_clock: nodes.wrong_clock,
             older_format: nodes.older_format,
             spend_lock: nodes.spend_lock,
+            expired_before: nodes.expired_before,
             last_backup_ms: nodes.last_backup_ms,
             last_backup_ms_ago: nodes.last_backup_ms.map(|at| now_ms.saturating_sub(at)),
             notes: counters
@@ -183,6 +187,9 @@ impl ClusterStatus {
         }
         if let Some(SpendLockHolder { name, url, .. }) = &self.spend_lock {
             let _ = writeln!(text, "decides spends: {name} at {url}");
+        }
+        if let Some(horizon) = &self.expired_before {
+            let _ = writeln!(text, "readings expired before: {horizon}");
         }
         if let Some((at_ms, ago_ms)) = self.last_backup_ms.zip(self.last_backup_ms_ago) {
             let age = HumanDuration(Duration::from_millis(ago_ms));
@@ -515,6 +522,7 @@ mod tests {
             wrong_clock: None,
             older_format: None,
             spend_lock: None,
+            expired_before: None,
             last_backup_ms: None,
             last_backup_ms_ago: None,
             reads: true,

@@ -46,7 +46,8 @@ pub struct ReadingsArgs {
     /// Like --format json, with warnings and errors in JSON too.
     #[arg(long, conflicts_with = "format")]
     pub json: bool,
-    /// Start of the period: a date such as 2025-05-01, or any timestamp. Unbounded by default.
+    /// Start of the period: a date such as 2025-05-01, or any timestamp. By default, the list has
+    /// all readings that have not expired.
     #[arg(long, value_name = "DATE", help_heading = PERIOD)]
     pub from: Option<String>,
     /// End of the period (exclusive). With --from, defaults to the end of the current quarter-hour;

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use headcount_client::{ClientError, ListedReading, ReadingsPage};
+use jiff::Timestamp;
 
 use super::args::ReadingsFormat;
 use crate::cli::listing::{csv_field, visible};
@@ -62,10 +63,11 @@ impl Layout {
     }
 
     /// What ends a complete list.
-    pub(super) fn tail(&self, exact: bool) -> String {
+    pub(super) fn tail(&self, exact: bool, horizon: Option<Timestamp>) -> String {
+        let expired = horizon.map_or(String::new(), |at| format!(",\"expired_before\":\"{at}\""));
         let head = if self.listed == 0 { self.head() } else { "" };
         match self.format {
-            ReadingsFormat::Json => format!("{head}],\"exact\":{exact}}}\n"),
+            ReadingsFormat::Json => format!("{head}],\"exact\":{exact}{expired}}}\n"),
             _ => head.to_owned(),
         }
     }

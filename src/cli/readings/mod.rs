@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use headcount_client::{ClientError, MeterRequest, PublicClient, ReadingsPage};
 use indicatif::{HumanCount, ProgressBar, ProgressStyle};
+use jiff::Timestamp;
 use thiserror::Error;
 
 pub use self::args::{ReadingsArgs, ReadingsFormat};
@@ -20,17 +21,20 @@ use self::layout::Layout;
 use self::pages::{ListReader, Pages};
 use super::export::{progress_bar, read_page};
 use super::print::print;
-use super::retry::{remedy, warn};
+use super::retry::{period_remedy, warn};
 use super::usage::{ERASED_READINGS, NO_TENANTS, names, unknown_name};
 
 /// Why a list of readings is not what was asked for.
 #[derive(Debug, Error)]
 pub enum ReadingsError {
     /// Nothing was printed.
-    #[error("{0}{remedy}", remedy = remedy(.0))]
+    #[error("{0}{remedy}", remedy = period_remedy(.0))]
     Client(#[from] ClientError),
     /// A page failed after this number of readings.
-    #[error("the list is incomplete after {0} readings: {1}{remedy}", remedy = remedy(.1))]
+    #[error(
+        "the list is incomplete after {0} readings: {1}{remedy}",
+        remedy = period_remedy(.1)
+    )]
     Incomplete(u64, ClientError),
     /// A page was not exact.
     #[error(
@@ -60,7 +64,11 @@ pub async fn readings(args: &ReadingsArgs) -> Result<bool, ReadingsError> {
         (Err(error), 0) => return Err(error.into()),
         (Err(error), listed) => return Err(ReadingsError::Incomplete(listed, error)),
     }
-    let is_written = print(&list.layout.tail(list.exact));
+    let is_written = print(&list.layout.tail(list.exact, list.horizon));
+    if let Some(horizon) = list.horizon {
+        let text = format!("the list begins at {horizon}, because earlier readings have expired");
+        warn(&text, args.json);
+    }
     if let Some(hint) = list.hint().await {
         warn(&hint, args.json);
     }
@@ -88,6 +96,8 @@ struct List<'a> {
     without_id: u64,
     exact: bool,
     missing: BTreeSet<u16>,
+    /// The latest horizon of any page. The list is complete from there on.
+    horizon: Option<Timestamp>,
     is_erased: bool,
     is_warned: bool,
 }
@@ -115,6 +125,7 @@ impl<'a> List<'a> {
             without_id: 0,
             exact: true,
             missing: BTreeSet::new(),
+            horizon: None,
             is_erased: false,
             is_warned: false,
         })
@@ -155,6 +166,8 @@ impl<'a> List<'a> {
         self.exact &= page.exact;
         self.missing.extend(&page.missing_partitions);
         self.is_erased |= page.erased;
+        let horizon = page.expired_before.as_ref().and_then(|at| at.parse().ok());
+        self.horizon = self.horizon.max(horizon);
         let without_id = page
             .json()
             .filter(|entry| entry.starts_with("{\"id\":null"));

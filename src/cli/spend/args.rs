@@ -23,7 +23,7 @@ each. The fields, separated by commas:
 
 meter=NAME        the meter (required)
 max=AMOUNT        the greatest total allowed (required)
-from=DATE         start of the period (default: open)
+from=DATE         start of the period (default: open; required after an expiry)
 to=DATE           end of the period, excluded (default: open)
 tz=ZONE           time zone of the dates (default: UTC)
 measure=MEASURE   sum (default), count or distinct

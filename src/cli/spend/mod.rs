@@ -65,6 +65,9 @@ fn client(args: &SpendArgs) -> Result<Client, ClientError> {
 }
 
 fn with_advice(mut error: ClientError) -> String {
+    if let Some(horizon) = error.expired_before() {
+        return format!("{error}; each --limit needs from={horizon} or later");
+    }
     if let ClientError::Refused { status, detail, .. } = &mut error {
         *detail = ClientError::with_remedy(*status, std::mem::take(detail));
     }
