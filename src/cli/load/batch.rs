@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use headcount_import::{NamedColumn, Reading};
+use headcount_model::Horizon;
 use serde::Deserialize;
 
 use crate::cli::target::Target;
@@ -128,6 +129,18 @@ impl SourceBatch {
             }
         }
         tenants
+    }
+
+    /// The number of readings that are dated before `horizon`.
+    pub(super) fn readings_before(&self, horizon: Horizon) -> u64 {
+        #[derive(Deserialize)]
+        struct Dated {
+            time: u64,
+        }
+        let is_expired = |item: &Bytes| {
+            serde_json::from_slice(item).is_ok_and(|dated: Dated| dated.time < horizon.ms())
+        };
+        self.items().filter(is_expired).count() as u64
     }
 
     /// The lines of the items in the body, with their line ends.

@@ -3,6 +3,7 @@
 //! Invariant: they are counted by the service, or else in a sample whose size is told. Nothing here
 //! changes the exit status, and no remedy is irreversible.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
@@ -11,7 +12,7 @@ use futures_util::{StreamExt, stream};
 use headcount_calendar::{Numbers, parse_instant_ms};
 use headcount_client::{Client, MeterValue, Misses, Options, ReadingLookup};
 use headcount_import::Reading;
-use headcount_model::{Version, Versions};
+use headcount_model::{Horizon, Version, Versions};
 use indicatif::HumanCount;
 use serde::{Serialize, Serializer};
 
@@ -64,11 +65,21 @@ impl Row {
         let both = self.versions.counting();
         let both = both.filter_map(|(meter, own)| Some((meter, own, found.meters.get(meter)?)));
         let both = Vec::from_iter(both);
+        // The row is not dated before the horizon, so a stub stands for another time.
+        let stubs = self
+            .versions
+            .counting()
+            .filter_map(|(meter, own)| Some(found.expired.get(meter)?.cmp(&own.parts().revision)));
+        let stub = stubs.max();
         if found.voided {
             misses.voided += 1;
-        } else if (both.iter()).any(|(_, own, stored)| stored.revision > own.parts().revision) {
+        } else if stub == Some(Ordering::Greater)
+            || (both.iter()).any(|(_, own, stored)| stored.revision > own.parts().revision)
+        {
             misses.outranked += 1;
-        } else if !(both.iter()).all(|(meter, own, stored)| is_same(meter, own, stored)) {
+        } else if stub.is_some()
+            || !(both.iter()).all(|(meter, own, stored)| is_same(meter, own, stored))
+        {
             misses.conflicting += 1;
         }
     }
@@ -114,6 +125,13 @@ impl Sample {
         }
     }
 
+    /// Drops the expired rows, which are counted separately. Returns `None` if no row is left.
+    pub(super) fn retained(mut self, horizon: Horizon) -> Option<Self> {
+        let has_expired = |row: &Row| row.versions.unordered().any(|own| horizon.expires(own));
+        self.rows.retain(|_, row| !has_expired(row));
+        (!self.rows.is_empty()).then_some(self)
+    }
+
     /// Looks its rows up, until one can't be: the key need not read.
     pub(super) async fn compare(self, args: &LoadArgs) -> Compared {
         let options = Options {
@@ -149,6 +167,8 @@ impl Sample {
 pub(super) struct Compared {
     /// The rows that were compared.
     pub compared: u64,
+    /// How many of all acknowledged rows are dated before the horizon, if that is known.
+    pub expired: Option<u64>,
     is_sample: bool,
     misses: Misses,
 }
@@ -162,7 +182,8 @@ impl Serialize for Compared {
         to.collect_map(
             [("compared", Some(self.compared))]
                 .into_iter()
-                .chain(counts),
+                .chain(counts)
+                .chain([("expired", self.expired)]),
         )
     }
 }
@@ -200,13 +221,23 @@ impl Compared {
         self.all().into_iter().filter(|(rows, _)| *rows > 0)
     }
 
-    /// Its line in the summary. There is none if the service has found nothing.
+    /// Its lines in the summary. There are none if the service has found nothing.
     pub(super) fn text(self) -> String {
+        let rows = match self.expired {
+            None | Some(0) => return self.misses_text("rows"),
+            Some(1) => "1 row was".to_owned(),
+            Some(rows) => format!("{} rows were", HumanCount(rows)),
+        };
+        let others = self.misses_text("other rows");
+        format!("{rows} expired: dated before the horizon, and counted in no period\n{others}")
+    }
+
+    fn misses_text(self, rows: &str) -> String {
         let counts = self
             .counts()
             .map(|count| format!("{} {}", HumanCount(count.0), count.1));
         let counts = Vec::from_iter(counts).join(", ");
-        let sample = format!("Of a sample of {} rows", HumanCount(self.compared));
+        let sample = format!("Of a sample of {} {rows}", HumanCount(self.compared));
         match (self.is_sample, counts.is_empty()) {
             (false, true) => String::new(),
             (false, false) => format!("The service may have other totals: {counts}\n"),

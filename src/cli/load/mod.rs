@@ -7,6 +7,7 @@ mod amounts;
 mod args;
 mod batch;
 mod cutter;
+mod expired;
 mod files;
 mod input;
 mod misses;
@@ -33,6 +34,7 @@ use tokio::time::timeout;
 use self::amounts::Amounts;
 pub use self::args::{AsPosted, LoadArgs};
 use self::batch::SourceBatch;
+use self::expired::ExpiredRows;
 use self::misses::{Compared, Sample, correct_it};
 use self::poster::Poster;
 use self::report::Report;
@@ -122,6 +124,7 @@ struct Load {
     amounts: Mutex<Amounts>,
     sample: Mutex<Sample>,
     compared: Mutex<Compared>,
+    expired: ExpiredRows,
     /// The least and the greatest revision that was read.
     revisions: Mutex<Option<[u64; 2]>>,
     report: Report,
@@ -141,6 +144,7 @@ impl Load {
             amounts: Mutex::new(Amounts::new(readings)),
             sample: Mutex::default(),
             compared: Mutex::default(),
+            expired: ExpiredRows::default(),
             revisions: Mutex::default(),
             options,
             target,
@@ -191,7 +195,7 @@ pub(super) async fn post_files(args: &LoadArgs, target: Target) -> Result<(), Lo
     let started = Instant::now();
     let (batches, reading) = start_reading(Arc::clone(&load))?;
     tokio::select! {
-        () = post_all(&load, client, batches) => {}
+        () = post_all(&load, client.clone(), batches) => {}
         () = interrupted(&load, &mut signals) => {}
     }
     let read = match timeout(READER_END_MAX, reading).await {
@@ -214,7 +218,9 @@ pub(super) async fn post_files(args: &LoadArgs, target: Target) -> Result<(), Lo
     load.report.finish();
     let elapsed = started.elapsed();
     if target == Target::Readings {
-        compare(&load, &outcome, &mut signals).await;
+        if let Some(client) = &client {
+            compare(&load, client, &outcome, &mut signals).await;
+        }
         warn_of_readings(&load, &outcome);
     }
     let summary = Summary::new(&load, elapsed, &outcome);
@@ -229,21 +235,33 @@ pub(super) async fn post_files(args: &LoadArgs, target: Target) -> Result<(), Lo
 
 /// Looks up a sample of the readings, unless the responses account for all of them. They do not
 /// tell of another time, and in a cluster of nothing. A signal cancels the lookups.
-async fn compare(load: &Load, outcome: &Result<(), LoadError>, signals: &mut StopSignals) {
+async fn compare(
+    load: &Load,
+    client: &PublicClient,
+    outcome: &Result<(), LoadError>,
+    signals: &mut StopSignals,
+) {
     let (accepted, rivals) = (load.totals.accepted.get(), load.amounts.lock().rivals());
     let mut compared = load.compared.lock().without(rivals);
     let is_complete = matches!(outcome, Ok(()) | Err(LoadError::Skipped(_)));
     if is_complete && accepted > load.totals.new.get() + compared.found() {
         let sample = std::mem::take(&mut *load.sample.lock());
+        let sampled = async {
+            let horizon = load.expired.horizon(client).await.unwrap_or_default();
+            Some(sample.retained(horizon)?.compare(&load.args).await)
+        };
         tokio::select! {
-            sampled = sample.compare(&load.args) => {
-                if compared.compared < accepted || sampled.found() > compared.found() {
+            sampled = sampled => {
+                if let Some(sampled) = sampled
+                    && (compared.compared < accepted || sampled.found() > compared.found())
+                {
                     compared = sampled;
                 }
             }
             _ = signals.recv() => load.report.caution(COMPARISON_CANCELLED),
         }
     }
+    compared.expired = load.expired.count(accepted);
     *load.compared.lock() = compared;
 }
 

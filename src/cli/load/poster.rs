@@ -13,7 +13,8 @@ use super::batch::SourceBatch;
 use super::report::SHOWN_ROWS_MAX;
 use super::step::{ItemErrors, Step, TOO_LARGE, indexes, step};
 use super::{Load, LoadError};
-use headcount_client::{ClientError, PublicClient, Retries};
+use crate::cli::target::Target;
+use headcount_client::{ClientError, FailedPost, PostOutcome, PublicClient, Retries};
 
 /// Posts several batches concurrently.
 pub(super) struct Poster<'a> {
@@ -111,8 +112,7 @@ impl<'a> Poster<'a> {
         if !was_in_doubt {
             totals.in_doubt.add(items as u64);
         }
-        let (body, partial) = (part.body.clone(), args.skip_invalid);
-        let posted = part.target.post(&self.client, body, partial).await;
+        let (posted, expired) = self.send(part).await;
         let new = posted.as_ref().ok().and_then(|outcome| outcome.new);
         if let Ok(outcome) = &posted
             && let Some(misses) = outcome.misses
@@ -145,7 +145,45 @@ impl<'a> Poster<'a> {
         if !*in_doubt {
             totals.in_doubt.subtract(items as u64);
         }
+        if let (Target::Readings, Step::Done { accepted, refused }) = (part.target, &step)
+            && let Some(expired) = self.expired_rows(expired, part, refused).await
+        {
+            self.load.expired.add(*accepted, expired);
+        }
         step
+    }
+
+    /// Posts a part once. Also returns the number of expired readings, if the response has it.
+    async fn send(&self, part: &SourceBatch) -> (Result<PostOutcome, FailedPost>, Option<u64>) {
+        let (body, partial) = (part.body.clone(), self.load.args.skip_invalid);
+        if part.target != Target::Readings {
+            return (part.target.post(&self.client, body, partial).await, None);
+        }
+        match self.client.post_readings_detailed(body, partial).await {
+            Ok(outcome) => (Ok(outcome.post), outcome.expired),
+            Err(failed) => (Err(failed), None),
+        }
+    }
+
+    /// How many acknowledged rows of a part had expired. A cluster does not report that.
+    async fn expired_rows(
+        &self,
+        reported: Option<u64>,
+        part: &SourceBatch,
+        refused: &ItemErrors,
+    ) -> Option<u64> {
+        // A node may report an id only once, however many rows have it.
+        if reported == Some(0) {
+            return reported;
+        }
+        let Some(horizon) = self.load.expired.horizon(&self.client).await else {
+            return reported;
+        };
+        let has_old_rows = self.load.totals.times.lock().begins_before(horizon);
+        let counted =
+            has_old_rows.then(|| part.without(&indexes(refused)).readings_before(horizon));
+        // The horizon may have risen since it was read.
+        Some(counted.max(reported).unwrap_or(0))
     }
 
     /// Reports each rejected item with its line.

@@ -6,6 +6,7 @@ use std::fmt::Write;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use headcount_model::Horizon;
 use indicatif::HumanCount;
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -41,6 +42,11 @@ impl TimeRange {
     pub(super) fn add(&mut self, ms: i64) {
         let [earliest, latest] = self.0.unwrap_or([ms; 2]);
         self.0 = Some([earliest.min(ms), latest.max(ms)]);
+    }
+
+    pub(super) fn begins_before(self, horizon: Horizon) -> bool {
+        self.0
+            .is_some_and(|[earliest, _]| earliest.unsigned_abs() < horizon.ms())
     }
 
     pub(super) fn extend(&mut self, other: Self) {

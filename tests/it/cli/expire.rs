@@ -211,3 +211,103 @@ async fn the_rust_client_reports_the_horizon() {
     assert_eq!(pages.next_page().await.unwrap().unwrap().len(), 2);
     assert_eq!(pages.expired_before(), Some(JUNE));
 }
+
+#[test]
+fn other_commands_name_the_horizon() {
+    let node = filled();
+    let url = node.url();
+    assert!(!output(url, "status").contains("expired"));
+    output(url, &format!("{EXPIRE} --yes"));
+    assert!(output(url, "status").contains(&format!("readings expired before: {JUNE}")));
+    for command in ["status --json", "readings --json"] {
+        assert_eq!(parsed(&output(url, command))["expired_before"], JUNE);
+    }
+    let listed = at(url, "readings --format ndjson");
+    assert!(
+        listed.stdout.lines().count() == 2 && listed.stderr.contains(JUNE),
+        "{listed:?}"
+    );
+    for read in [
+        "usage a",
+        "usage",
+        "usage --total",
+        "usage --top 1",
+        "readings a",
+        "readings",
+    ] {
+        let (read, remedy) = (
+            format!("{read} --meter m --format csv"),
+            format!("--from {JUNE}"),
+        );
+        assert_eq!(
+            failure(url, &format!("{read} --from {END_OF_MAY}"), &remedy),
+            ""
+        );
+        output(url, &format!("{read} {remedy}"));
+    }
+    let (spend, remedy) = (
+        "spend a new m=1 --limit meter=m,max=1401",
+        format!("from={JUNE}"),
+    );
+    failure(url, spend, &remedy);
+    output(url, &format!("{spend},{remedy}"));
+    assert!(
+        at(url, "void --readings b 1")
+            .stderr
+            .contains("only expired")
+    );
+}
+
+#[test]
+fn a_load_counts_its_expired_rows() {
+    let node = filled();
+    output(node.url(), &format!("{EXPIRE} --yes"));
+    let old = ["OLD-ID", "late", "late"].map(|id| row("a", id, END_OF_MAY, 1));
+    let text = load(node.url(), &old, "");
+    assert!(
+        text.contains("3 rows were expired") && !text.contains("sample"),
+        "{text}"
+    );
+    for (id, conflicting) in [("new", 0), ("OLD-ID", 1)] {
+        let summary = parsed(&load(node.url(), &[row("a", id, JUNE, 1)], " --json"));
+        assert_eq!(
+            [&summary["expired"], &summary["conflicting"]],
+            [0, conflicting]
+        );
+    }
+}
+
+#[test]
+fn a_load_counts_expired_rows_itself_if_responses_do_not() {
+    let time = |n| if n < 1_500 { END_OF_MAY } else { JUNE };
+    let rows: Vec<_> = (0..1_600)
+        .map(|n| row("a", &n.to_string(), time(n), 1))
+        .collect();
+    for (horizon, expired) in [
+        (
+            ok(&json!({"expired_before": JUNE, "exact": true})),
+            json!(1_500),
+        ),
+        (
+            ok(&json!({"expired_before": null, "exact": false})),
+            Value::Null,
+        ),
+        (answer("403 X", "", ""), Value::Null),
+        (answer("404 X", "", ""), json!(0)),
+    ] {
+        let cluster = server(move |(line, body), _| match line {
+            _ if line.starts_with("POST") => super::load::accepted(body),
+            _ => horizon.clone(),
+        });
+        let summary = parsed(&load(&cluster.url, &rows, " --json --batch-items 400"));
+        assert_eq!(summary["expired"], expired);
+        let requests = cluster.requests.lock();
+        assert_eq!(
+            requests
+                .iter()
+                .filter(|(line, _)| line.contains("/expire"))
+                .count(),
+            1
+        );
+    }
+}
