@@ -3,22 +3,39 @@
 //! Invariant: each block of commands runs as it is written, apart from the address of the service,
 //! and prints the block of text that follows it.
 
+use tempfile::TempDir;
+
 use crate::node::Node;
 use crate::texts::texts_in;
 use headcount_testkit::docs::try_run;
 
-/// Follows a page against a new service, in an empty directory. Returns the service.
-fn follow(page: &str) -> Node {
+const LIMITS: &str = include_str!("../../../docs/limits.md");
+const RETENTION: &str = include_str!("../../../docs/retention.md");
+
+/// A reader's service and working directory.
+struct Shell {
+    node: Node,
+    dir: TempDir,
+}
+
+impl Shell {
+    /// Returns the output of commands that succeed.
+    fn run(&self, commands: &str) -> String {
+        let (url, dir) = (self.node.url(), self.dir.path().display());
+        let commands = commands.replace("http://localhost:3000", url);
+        let ran = try_run(&format!("cd {dir}; export HEADCOUNT_URL={url}\n{commands}"));
+        ran.unwrap_or_else(|told| panic!("{commands}{told}")).stdout
+    }
+}
+
+/// Follows a page against a new service, in an empty directory.
+fn follow(page: &str) -> Shell {
     let (node, dir) = (Node::start(&[]), tempfile::tempdir().expect("a directory"));
-    let (url, dir) = (node.url(), dir.path().display());
+    let shell = Shell { node, dir };
     let (mut printed, mut compared) = (String::new(), 0);
     for block in page.split("```").skip(1).step_by(2) {
         match block.split_once('\n').expect("a language") {
-            ("sh", commands) => {
-                let commands = commands.replace("http://localhost:3000", url);
-                let ran = try_run(&format!("cd {dir}; export HEADCOUNT_URL={url}\n{commands}"));
-                printed = ran.unwrap_or_else(|told| panic!("{commands}{told}")).stdout;
-            }
+            ("sh", commands) => printed = shell.run(commands),
             ("text", expected) => {
                 assert!(printed.ends_with(expected), "{printed}is not\n{expected}");
                 compared += 1;
@@ -27,7 +44,7 @@ fn follow(page: &str) -> Node {
         }
     }
     assert!(compared > 0, "the page shows no output");
-    node
+    shell
 }
 
 #[test]
@@ -52,14 +69,64 @@ fn the_guide_to_deleting_is_true() {
 
 #[test]
 fn the_guide_to_forgetting_is_true() {
-    let node = follow(include_str!("../../../docs/forgetting.md"));
+    let node = follow(include_str!("../../../docs/forgetting.md")).node;
     let people = ["ann@example.com", "bob@example.com", "eve@example.com"];
     assert_eq!(texts_in(node.data_dir(), &people), ["eve@example.com"]);
 }
 
 #[test]
 fn the_guide_to_limits_is_true() {
-    follow(include_str!("../../../docs/limits.md"));
+    follow(LIMITS);
+}
+
+#[test]
+fn the_guide_to_retention_is_true_and_credits_can_still_be_spent() {
+    let shell = follow(RETENTION);
+    let people = ["ann@example.com", "bob@example.com", "eve@example.com"];
+    assert_eq!(
+        texts_in(shell.node.data_dir(), &people),
+        ["eve@example.com"]
+    );
+    let billed = shell.run("jq -r .value books/*/totals.ndjson");
+    assert_eq!(billed, "100\n200\n500\n");
+    for script in LIMITS.split("cat > ").skip(1) {
+        let (script, _) = script.split_once("\nEOF\n").expect("a here-document");
+        shell.run(&format!("cat > {script}\nEOF\n"));
+    }
+    let spend = r#"{"tenant":"hooli","id":"x","time":"2025-08-02T09:00Z","values":{"credits":2}}"#;
+    let spent = shell.run(&format!("echo '{spend}' | sh credits.sh"));
+    assert!(spent.starts_with(r#"200 [{"total":"-60.5","#), "{spent}");
+}
+
+#[test]
+fn the_retention_job_is_safe_to_repeat_after_a_crash() {
+    let (setup, _) = RETENTION.split_once("```sh\nsh retain.sh").expect("a run");
+    let shell = follow(setup);
+    let crash_at = |month: &str, word: &str| {
+        let status = shell.run(&format!(
+            r#"sh -c 'headcount() {{ case "$*" in *{word}*) exit 9;; esac; env headcount "$@"; }}
+               . ./retain.sh' job {month} > /dev/null || echo $?"#
+        ));
+        assert_eq!(status, "9\n");
+    };
+    let balances = |from: &str| {
+        let read = format!("headcount usage --meter credits --from {from} --tz Europe/Berlin");
+        shell.run(&format!("{read} --format ndjson | jq -r .total | xargs"))
+    };
+    crash_at("2025-07-01", "negative");
+    assert_eq!(balances("2024-01-01"), "7.5 10\n", "nobody gains credit");
+    crash_at("2025-07-01", "--yes");
+    assert_eq!(balances("2024-01-01"), "-62.5 5\n");
+
+    let late = r#"{"tenant":"initech","id":1,"time":"2024-05-30T09:00Z","values":{"credits":-5}}"#;
+    shell.run(&format!("echo '{late}' | headcount load --readings"));
+    shell.run("sh retain.sh 2025-07-01; sh retain.sh 2025-07-01");
+    assert_eq!(balances("2024-06-01"), "-62.5 0\n");
+    assert!(shell.run("gzip -dc archive/*").contains("ann@example.com"));
+
+    crash_at("2025-08-01", "negative");
+    shell.run("sh retain.sh 2025-08-01");
+    assert_eq!(balances("2024-07-01"), "-62.5 0\n");
 }
 
 #[test]
