@@ -1,7 +1,8 @@
 //! Divides the items of a stopped service among another number of partitions.
 //!
 //! Invariant: the old directory is only read. The new one gets its name after each of its stores
-//! was read again, and all of them together have exactly the old items.
+//! was read again, and all of them together have exactly the old items. Every new store has the
+//! greatest horizon of the old ones, and only stubs before it.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -23,7 +24,7 @@ use super::system::{new_epoch, raise_files_limit};
 use super::{LOCAL_COUNTER, NodeError};
 use crate::config::StoreArgs;
 use headcount_model::{
-    BatchId, ErasedTenants, KEYS_FILE, Origin, Partition, Partitioning, TenantItems,
+    BatchId, ErasedTenants, Horizon, KEYS_FILE, Origin, Partition, Partitioning, TenantItems,
 };
 use headcount_store::data_dir::{Identity, ReadOnlyDir};
 use headcount_store::disk::{DiskReader, DiskStore};
@@ -237,7 +238,7 @@ fn origin_after(old: &[(Identity, Option<Origin>)], dir: &Path) -> Result<Origin
 }
 
 /// Adds each item to the open ingest of its new partition. A tenant that any source has erased is
-/// erased in all partitions. Returns what was added.
+/// erased in all partitions, and likewise for expired readings. Returns what was added.
 fn copy_items(
     sources: &[Source],
     stores: &mut [DiskStore],
@@ -259,9 +260,13 @@ fn copy_items(
             stores[usize::from(of_tenant.of(&hashes[0]).0)].ingest(&group.tenant, hashes)
         })
     };
-    let mut erased = ErasedTenants::default();
+    let (mut erased, mut horizon) = (ErasedTenants::default(), Horizon::NONE);
     for source in sources {
         erased.extend(source.reader.committed().erased().iter().cloned());
+        horizon = horizon.max(source.reader.committed().horizon());
+    }
+    if !horizon.is_none() {
+        copy(&TenantItems::horizon(horizon, partitioning))?;
     }
     for tenant in erased.iter() {
         copy(&TenantItems::mark(tenant, partitioning))?;
@@ -269,11 +274,12 @@ fn copy_items(
     let mut read = Recount::default();
     for source in sources {
         let expected = read.keys() + source.reader.committed().keys();
-        let snapshot = source.reader.snapshot()?;
-        for group in snapshot.items.chain(snapshot.readings) {
+        let keys = source.reader.snapshot()?.items;
+        for group in keys.chain(source.reader.readings_at(horizon)) {
             let group = group?;
             read.add(&group, source.part);
-            if !erased.contains(group.tenant.tenant().as_str()) {
+            let name = &group.tenant;
+            if name.horizon().is_none() && !erased.contains(name.tenant().as_str()) {
                 copy(&group)?;
             }
             progress(read.keys(), all);
