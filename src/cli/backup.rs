@@ -13,6 +13,8 @@ use super::print::{print, print_error, print_json};
 use super::{BackupArgs, RestoreArgs};
 pub(super) use crate::node::date;
 use crate::node::{self, BackupSummary, Copied, CopyError};
+use headcount_calendar::UtcTime;
+use headcount_model::Horizon;
 
 /// Standard input or standard output instead of a directory.
 const STREAM: &str = "-";
@@ -115,8 +117,8 @@ pub fn restore(args: &RestoreArgs) -> Result<bool, CopyError> {
     Ok(print(&format!(
         "Restored {} to {}, as of {}. Items that were acknowledged later are missing, as are \
          readings and corrections: post them again, no item counts twice. Later voids, erasures \
-         and reopenings are undone, unless a counter that has them is left: repeat them \
-         first.\n{}\n",
+         and reopenings are undone, as are expiries, unless a counter that has them is left: \
+         repeat them first.\n{}\n",
         content(&copied),
         args.store.dir.data_dir.display(),
         date(copied.total().taken_at_ms),
@@ -184,6 +186,14 @@ pub(super) fn items_and_readings(items: u64, readings: u64) -> String {
     match readings {
         0 => format!("{items} items"),
         _ => format!("{items} items and {readings} readings"),
+    }
+}
+
+/// A line that names the horizon, if there is one.
+pub(super) fn horizon_line(horizon: Horizon) -> String {
+    match horizon {
+        Horizon::NONE => String::new(),
+        _ => format!("Readings before {} have expired.\n", UtcTime(horizon.ms())),
     }
 }
 

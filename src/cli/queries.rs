@@ -15,6 +15,7 @@ use super::retry::{retried, warn};
 use super::{CountArgs, HealthArgs, Purpose};
 use crate::config::StoreArgs;
 use crate::node::{self, FoundBackup, NodeError, Recount};
+use headcount_calendar::UtcTime;
 use headcount_client::{ClientError, CountsRequest, HealthCheck, PublicClient, TenantCount};
 use headcount_model::Partitioning;
 
@@ -169,7 +170,23 @@ fn verify_stores(store: &StoreArgs) -> Result<bool, NodeError> {
         "{intact} of {count} partitions are here and intact: {items} items{readings}, checksum \
          {checksum:016x}\n"
     );
+    if let Some(warning) = unfinished_expiry(&found) {
+        warn(&warning, false);
+    }
     Ok(print(&total) && intact == dirs.len())
+}
+
+/// A warning if the horizons of partitions differ. Answers are right then, but expired texts stay.
+fn unfinished_expiry(partitions: &[Recount]) -> Option<String> {
+    let horizons = || partitions.iter().map(|part| part.horizon);
+    let greatest = horizons().max()?;
+    horizons().any(|horizon| horizon < greatest).then(|| {
+        format!(
+            "an expiry has reached only some partitions; once the service runs, finish it with \
+             `headcount expire --before {}`",
+            UtcTime(greatest.ms())
+        )
+    })
 }
 
 /// Verifies one store. Returns its recount if nothing is wrong and the report was written.
@@ -220,6 +237,13 @@ fn verify_store(
         "{} tenants, {} items: {verdict}",
         report.tenants, report.items
     );
+    text.push_str(&beside_items(&report));
+    Ok((print(&text) && report.is_right()).then_some(report))
+}
+
+/// The lines about a store's readings and deletions.
+fn beside_items(report: &Recount) -> String {
+    let mut text = String::new();
     if report.reading_ids > 0 {
         let _ = writeln!(text, "Readings: {} ids.", report.reading_ids);
     }
@@ -230,5 +254,5 @@ fn verify_store(
             "Not counted: {voids} voided ids, {marks} erased tenants."
         );
     }
-    Ok((print(&text) && report.is_right()).then_some(report))
+    text + &super::backup::horizon_line(report.horizon)
 }

@@ -5,7 +5,7 @@
 use indicatif::{ProgressBar, ProgressStyle};
 
 use super::RepartitionArgs;
-use super::backup::start_of;
+use super::backup::{horizon_line, start_of};
 use super::print::{print, print_error};
 use crate::node::{self, RepartitionError};
 
@@ -34,12 +34,13 @@ pub fn repartition(args: &RepartitionArgs) -> Result<bool, RepartitionError> {
         print_error(&format!("warning: {note}"));
     }
     Ok(print(&format!(
-        "{} has all {} items{}, checksum {:016x}. Start {}, and do not use {} any more.\n",
+        "{} has all {} items{}, checksum {:016x}. Start {}, and do not use {} any more.\n{}",
         args.to.display(),
         found.items,
         super::backup::and_readings(found.reading_ids),
         found.checksum,
         start_of(&args.to, args.into.count()),
-        args.store.dir.data_dir.display()
+        args.store.dir.data_dir.display(),
+        horizon_line(found.horizon)
     )))
 }

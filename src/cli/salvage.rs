@@ -6,7 +6,7 @@ use std::fmt::Write;
 use std::path::Path;
 
 use super::SalvageArgs;
-use super::backup::{date, items_and_readings, start_of};
+use super::backup::{date, horizon_line, items_and_readings, start_of};
 use super::print::print;
 use super::retry::warn;
 use crate::node::{self, FoundBackup, NodeError, Recount, Salvaged};
@@ -17,6 +17,10 @@ const READINGS_LOST: &str = "Readings, their corrections or their voids may be l
 /// The warning after a loss in a store that has taken something back.
 const BROUGHT_BACK: &str = "Voids and erasures may be among the losses: their items then count \
                             again. Void and erase them again; to repeat that does no harm.\n";
+
+/// The warning after a loss in a store that has had a horizon.
+const HORIZON_LOST: &str = "The last expiry may be among the losses, and its periods would then \
+    read as 0. Repeat `headcount expire` with the same date before you bill or close.\n";
 
 /// Makes a data directory from what can be read of a damaged one, or of a backup. Returns whether
 /// the summary was written.
@@ -51,8 +55,8 @@ fn salvage_backup(backup: &FoundBackup, to: &Path, memory_bytes: usize) -> Resul
     };
     Ok(is_written
         && print(&format!(
-            "The backup began at {}. As after a restore, repeat later voids, erasures and posts, \
-         and put the file KEYS back if the service had one.\n{next_step}",
+            "The backup began at {}. As after a restore, repeat later voids, erasures, expiries \
+             and posts, and put the file KEYS back if the service had one.\n{next_step}",
             date(taken_at_ms)
         )))
 }
@@ -123,6 +127,10 @@ fn summary(
     let lost = salvaged.items_lost.saturating_sub(found_again);
     if salvaged.has_taken_back && (lost > 0 || !salvaged.damaged.is_empty()) {
         text.push_str(BROUGHT_BACK);
+    }
+    text.push_str(&horizon_line(found.horizon));
+    if salvaged.has_horizon && (lost > 0 || !salvaged.damaged.is_empty()) {
+        text.push_str(HORIZON_LOST);
     }
     let kind = if !salvaged.is_loss_mixed {
         "items"

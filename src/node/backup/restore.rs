@@ -24,7 +24,9 @@ use crate::node::system::raise_files_limit;
 use crate::node::{LOCAL_COUNTER, Recount};
 use headcount_cluster::partitions::{Tenure, partitions, place};
 use headcount_http::LastBackup;
-use headcount_model::{CounterName, Epoch, ItemHash, Origin, Partitioning, Restored, Service};
+use headcount_model::{
+    CounterName, Epoch, Horizon, ItemHash, Origin, Partitioning, Restored, Service,
+};
 use headcount_runtime::clock::now_ms;
 use headcount_store::data_dir::{DataDir, ExpectedOwner};
 use headcount_store::disk::{
@@ -442,8 +444,12 @@ fn name_of(source: &Source) -> Result<String, StoreError> {
         return Ok(cluster.to_string());
     }
     let checksum = headcount_store::verify::recount(&source.reader)?.checksum;
-    let erased = source.reader.committed().erased().digest();
-    Ok(format!("{cluster} {checksum} {erased}"))
+    let committed = source.reader.committed();
+    let name = format!("{cluster} {checksum} {}", committed.erased().digest());
+    Ok(match committed.horizon() {
+        Horizon::NONE => name,
+        horizon => format!("{name} {}", horizon.ms()),
+    })
 }
 
 fn of_stopped(sources: Vec<Source>) -> Vec<Result<Input<'static>, CopyError>> {

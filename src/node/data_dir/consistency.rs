@@ -146,8 +146,8 @@ pub(crate) fn different_backups(pieces: &[Piece]) -> Option<String> {
     (oldest.0 != newest.0).then(|| {
         format!(
             "the partitions are from different backups: {} is as of {}, {} as of {}; post again \
-             what was acknowledged since the first, after repeating the voids, erasures and \
-             reopenings since then",
+             what was acknowledged since the first, after repeating the voids, erasures, \
+             expiries and reopenings since then",
             oldest.1.display(),
             date(oldest.0),
             newest.1.display(),
