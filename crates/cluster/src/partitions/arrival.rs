@@ -1,7 +1,8 @@
 //! Whether the restored stores of a node may join a cluster that has items of its own.
 //!
 //! Invariant: all of them get one verdict, before any is merged. A mark is judged against every
-//! partition, because coordinators complete an erasure that one of them has.
+//! partition, because coordinators complete an erasure that one of them has. So is a horizon,
+//! because one partition that refuses a period fails the whole read.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use headcount_counter::MergeHarm;
 use headcount_log_amqp::{
     AmqpOptions, Announcement, HistoryCheck, HistoryVerdict, publish_barrier, survey_counters,
 };
-use headcount_model::{CounterName, ErasedTenants};
+use headcount_model::{CounterName, ErasedTenants, Horizon};
 use headcount_rpc::{ColdEpochs, Peer, QueryError, ReadRequirement, erased_tenants};
 
 /// The most partitions whose announcements are received at once, each over a connection.
@@ -67,7 +68,7 @@ struct Witnesses {
 }
 
 impl Witnesses {
-    /// The harm by a store of their partition, apart from that of its marks. Complete witnesses
+    /// The harm by a store of their partition, apart from its marks and horizon. Complete witnesses
     /// must be up to date.
     async fn harmed_by(&self, restored: &dyn Peer) -> Result<MergeHarm, String> {
         for live in &self.counters {
@@ -127,7 +128,7 @@ impl Arrivals {
 
     async fn judge(&self, stores: &[Arriving]) -> Result<MergeHarm, String> {
         let (mut heard, mut harm) = (Heard::new(), MergeHarm::default());
-        let mut judged = ErasedTenants::default();
+        let (mut judged, mut judged_horizon) = (ErasedTenants::default(), Horizon::NONE);
         self.survey(&mut heard, stores.iter().map(|store| store.part).collect())
             .await?;
         for store in stores {
@@ -138,6 +139,11 @@ impl Arrivals {
                 witnesses.counters = vec![self.up_to_date(store, &witnesses.counters).await?];
             }
             harm.add_all(witnesses.harmed_by(&*store.counter).await?);
+            let own = horizon(&*store.counter).await?;
+            if own > judged_horizon {
+                harm.add_all(self.expired_by(store, own, &mut heard).await?);
+                judged_horizon = own;
+            }
             // The marks that the cluster has already are no news in any partition.
             judged.extend(marks(&witnesses.counters).await?.iter().cloned());
             let own = erased_tenants(&*store.counter).await;
@@ -207,6 +213,42 @@ impl Arrivals {
         Ok(harm)
     }
 
+    /// The harm by the horizon of `store`: none if any partition has reached it already.
+    async fn expired_by(
+        &self,
+        store: &Arriving,
+        own: Horizon,
+        heard: &mut Heard,
+    ) -> Result<MergeHarm, String> {
+        let all = 0..self.parts.borrow().len();
+        // The cluster's own backup rarely needs to wait for other partitions.
+        for numbers in [vec![store.part], all.clone().collect()] {
+            self.survey(heard, numbers).await?;
+            let nodes: Vec<_> = heard.values().flatten().cloned().collect();
+            for node in nodes {
+                if !node.is_arriving() && horizon(&*self.connect_to(&node)?).await? >= own {
+                    return Ok(MergeHarm::default());
+                }
+            }
+        }
+        for part in all {
+            let witnesses = self.witnesses(store, heard, part)?.unwrap_or_default();
+            for live in witnesses.counters {
+                let found = MergeHarm::of_expiry(&*live, own).await;
+                let found = found.map_err(failed(&*live))?;
+                if !found.is_none() {
+                    return Ok(found);
+                }
+            }
+        }
+        Ok(MergeHarm::default())
+    }
+
+    fn connect_to(&self, node: &Announcement) -> Result<Witness, String> {
+        let name = CounterName::new(&node.name).ok_or("a counter has an invalid name")?;
+        (self.connect)(name, node)
+    }
+
     /// Adds the counters of those partitions that were not heard yet.
     async fn survey(&self, heard: &mut Heard, mut numbers: Vec<usize>) -> Result<(), String> {
         let parts = Arc::clone(&self.parts.borrow());
@@ -251,10 +293,7 @@ impl Arrivals {
         let Some(concerned) = concerned(counters, store.taken_at_ms) else {
             return Ok(None);
         };
-        let connect = |node: &&Announcement| {
-            let name = CounterName::new(&node.name).ok_or("a counter has an invalid name")?;
-            (self.connect)(name, node)
-        };
+        let connect = |node: &&Announcement| self.connect_to(node);
         let own = counters
             .iter()
             .find(|node| node.name == store.counter.name());
@@ -290,6 +329,10 @@ fn concerned(counters: &[Arc<Announcement>], taken_at_ms: u64) -> Option<Vec<&An
     }
     admitted.sort_by_key(|node| std::cmp::Reverse(node.items));
     Some(admitted)
+}
+
+async fn horizon(counter: &dyn Peer) -> Result<Horizon, String> {
+    Ok(counter.status().await.map_err(failed(counter))?.horizon)
 }
 
 fn failed(counter: &dyn Peer) -> impl Fn(QueryError) -> String {

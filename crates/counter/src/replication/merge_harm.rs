@@ -2,14 +2,16 @@
 //!
 //! Invariant: it only reads, and memory is bounded. A fork (diverged history) is detected from the
 //! positions, the sets of applied batches, regardless of content. Every comparison of content
-//! matches on all kinds of keys, without a wildcard.
+//! matches on all kinds of keys, without a wildcard. Readings before the greater of two horizons
+//! are compared as stubs.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use super::snapshot_keys::Keys;
 use headcount_model::{
-    ErasedTenants, GroupKind, GroupName, Lineage, Partition, Position, RESTORED_EPOCH, TenantName,
+    ErasedTenants, GroupKind, GroupName, Horizon, Lineage, Partition, Position, RESTORED_EPOCH,
+    TenantName, Version,
 };
 use headcount_rpc::{Peer, QueryError, erased_tenants};
 
@@ -20,6 +22,8 @@ const NAMED_MAX: usize = 10;
 const VOIDS_MAX: usize = 1_000_000;
 
 const FORK: &str = "add a history that has forked from this cluster's, as a staging copy's does";
+const EXPIRY: &str = "raise the cluster's horizon, which expires all earlier readings for good \
+                      (`headcount verify` shows the backup's horizon)";
 
 /// A kind of harm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,6 +53,7 @@ pub enum Harm {
 pub struct MergeHarm {
     /// Whether the restored history has forked from the live one.
     is_fork: bool,
+    raises_horizon: bool,
     harms: BTreeMap<Harm, CountsByTenant>,
 }
 
@@ -71,11 +76,16 @@ fn covers(position: &Position, other: &Position) -> bool {
     position.covers(&other.without_history_marks().requirement(), Partition(0))
 }
 
+/// Whether two versions are the same in a common meter, once they have become stubs.
+fn are_same_stub(one: &Version, other: &Version, horizon: Horizon) -> bool {
+    horizon.expires(one) && horizon.expires(other) && one.parts().revision == other.parts().revision
+}
+
 impl MergeHarm {
     /// Whether the merge only adds what is new.
     #[must_use]
     pub fn is_none(&self) -> bool {
-        !self.is_fork && self.harms.is_empty()
+        !self.is_fork && !self.raises_horizon && self.harms.is_empty()
     }
 
     /// Records that `harm` affects `keys` keys of `tenant`.
@@ -91,6 +101,7 @@ impl MergeHarm {
     /// Adds the harm found in another partition.
     pub fn add_all(&mut self, other: Self) {
         self.is_fork |= other.is_fork;
+        self.raises_horizon |= other.raises_horizon;
         for (harm, CountsByTenant { named, others }) in other.harms {
             named
                 .into_iter()
@@ -100,7 +111,7 @@ impl MergeHarm {
     }
 
     /// Compares the snapshots of a `restored` store and of a `peer` in its partition. The caller
-    /// must check what erasure marks would delete, because those keys may be in any partition.
+    /// must check erasure marks and the horizon, because they affect every partition.
     ///
     /// # Errors
     /// A snapshot fails.
@@ -205,6 +216,25 @@ impl MergeHarm {
         Ok(found)
     }
 
+    /// Finds whether `horizon` is new to a `counter` that is in use. That is harmful even without
+    /// earlier readings, because all-time sums and limits stop working.
+    ///
+    /// # Errors
+    /// The snapshot fails.
+    pub async fn of_expiry(counter: &dyn Peer, horizon: Horizon) -> Result<Self, QueryError> {
+        let (mut keys, mut is_in_use) = (Keys::open(counter).await?.1, false);
+        while let Some((group, _)) = keys.next().await? {
+            is_in_use = true;
+            if group.kind() != GroupKind::Horizon {
+                break;
+            }
+        }
+        Ok(Self {
+            raises_horizon: is_in_use && horizon > keys.horizon,
+            ..Self::default()
+        })
+    }
+
     /// Finds the data of `peer` that the `restored` store neither contains nor hides.
     async fn of_only_live(restored: &dyn Peer, peer: &dyn Peer) -> Result<Self, QueryError> {
         let (mut own, mut live) = (Keys::open(restored).await?.1, Keys::open(peer).await?.1);
@@ -218,7 +248,10 @@ impl MergeHarm {
         while let Some((group, hashes)) = earlier.next().await? {
             let gone = later.lacking(&group, hashes).await?.len() as u64;
             let (harm, keys) = match group.kind() {
-                GroupKind::Horizon => continue,
+                GroupKind::Horizon => {
+                    found.raises_horizon |= earlier.horizon > later.horizon;
+                    continue;
+                }
                 GroupKind::Mark => (Harm::Erases, 0),
                 GroupKind::Voids => (Harm::Voids, gone),
                 GroupKind::Sightings => (Harm::RevivesEvents, gone),
@@ -232,7 +265,8 @@ impl MergeHarm {
         // The same ids may have been posted again, with other amounts.
         while let Some((id, versions)) = earlier.next_reading().await? {
             let held = later.versions_of(&id).await?;
-            let wins = |version| held.yields_to(version);
+            let horizon = earlier.horizon.max(later.horizon);
+            let wins = |version| held.yields_to_at(version, horizon);
             let is_held = !held.is_empty() && !later.erased.contains(id.0.as_str());
             if is_held && versions.all().into_iter().any(wins) {
                 found.add(Harm::RevivesReadings, id.0, 1);
@@ -279,8 +313,11 @@ impl MergeHarm {
         let mut found = Self::default();
         while let Some((id, versions)) = own.next_reading().await? {
             let (mut held, mut is_displaced) = (live.versions_of(&id).await?, false);
+            let horizon = own.horizon.max(live.horizon);
             for version in versions.all() {
-                held.add(version, |_, _, sign| is_displaced |= sign < 0);
+                held.add(version, |_, rival, sign| {
+                    is_displaced |= sign < 0 && !are_same_stub(version, rival, horizon);
+                });
             }
             if is_displaced && !live.erased.contains(id.0.as_str()) {
                 let harm = if versions.is_void() {
@@ -316,7 +353,9 @@ impl fmt::Display for MergeHarm {
             format!("{verb} {}", Vec::from_iter(named.chain(others)).join(", "))
         });
         let fork = self.is_fork.then(|| FORK.to_owned());
-        f.write_str(&Vec::from_iter(fork.into_iter().chain(sentences)).join("; "))
+        let expiry = self.raises_horizon.then(|| EXPIRY.to_owned());
+        let all: Vec<_> = fork.into_iter().chain(expiry).chain(sentences).collect();
+        f.write_str(&all.join("; "))
     }
 }
 
@@ -330,7 +369,7 @@ mod tests {
     use super::*;
     use crate::CounterTask;
     use headcount_model::{
-        BatchId, Epoch, ItemHash, Mark, Partitioning, Quarter, TenantItems, Version, history_mark,
+        BatchId, Epoch, ItemHash, Mark, Partitioning, Quarter, TenantItems, history_mark,
     };
     use headcount_store::memory::MemoryStore;
     use headcount_store::{Store, StoreShape};
@@ -353,6 +392,10 @@ mod tests {
 
     fn mark(tenant: &str) -> TenantItems {
         TenantItems::mark(&name(tenant), Partitioning::SINGLE)
+    }
+
+    fn horizon(time_ms: u64) -> TenantItems {
+        TenantItems::horizon(Horizon::at_ms(time_ms), Partitioning::SINGLE)
     }
 
     /// The history mark of one restore.
@@ -460,7 +503,7 @@ mod tests {
     /// Changes to [`common`] by each kind of key, with their harm if no history is shared.
     fn changes() -> Vec<(Vec<TenantItems>, &'static str)> {
         let of = |kind: &GroupKind| match kind {
-            GroupKind::Horizon => Vec::new(),
+            GroupKind::Horizon => vec![(vec![horizon(9)], "")],
             GroupKind::Mark => vec![(vec![mark("t")], "")],
             GroupKind::Voids => vec![(vec![keys(name("t").voids(), 0..2)], "void 2 items")],
             GroupKind::Sightings => {
@@ -531,6 +574,37 @@ mod tests {
             "erase for good 10000 items of \"t\""
         );
         assert_eq!(harm(&[common(), vec![mark("t")]].concat()).await, "");
+    }
+
+    #[tokio::test]
+    async fn a_greater_horizon_harms_any_counter_that_is_in_use() {
+        for (items, expected) in [
+            (vec![], ""),
+            (vec![ids("t", 0..1)], EXPIRY),
+            (vec![horizon(8)], EXPIRY),
+            (vec![horizon(8), horizon(9), ids("t", 0..1)], ""),
+            (vec![horizon(10)], ""),
+        ] {
+            let live = counter(&[Epoch(1)], &items);
+            let harm = MergeHarm::of_expiry(&live, Horizon::at_ms(9)).await;
+            assert_eq!(harm.expect("read").to_string(), expected, "{items:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_stub_and_its_reading_do_not_harm_each_other() {
+        // At the time 0, a negative amount sorts before its stub.
+        for amount in [-5, 5] {
+            let whole = readings(0..9, Some(amount));
+            let stubs = [vec![horizon(9)], whole.clone()].concat();
+            for (restored, live) in [(&whole, &stubs), (&stubs, &whole)] {
+                let (restored, live) = (counter(&[Epoch(1)], restored), counter(&[Epoch(2)], live));
+                assert_eq!(harm(&restored, &live).await, "");
+            }
+            let earlier = counter(&[Epoch(1)], &whole);
+            let later = counter(&[RESTORED_EPOCH, Epoch(1)], &stubs);
+            assert_eq!(harm(&earlier, &later).await, "");
+        }
     }
 
     #[test]

@@ -9,7 +9,7 @@ use futures_util::StreamExt;
 use super::anti_entropy::AntiEntropyOptions;
 use crate::snapshot::{Part, SnapshotDecoder, SnapshotError};
 use headcount_model::{
-    ErasedTenants, GroupName, ItemHash, Position, TenantName, Version, Versions,
+    ErasedTenants, GroupName, Horizon, ItemHash, Position, TenantName, Version, Versions,
 };
 use headcount_rpc::{Peer, QueryError, SnapshotStream};
 
@@ -19,7 +19,9 @@ pub(super) struct Keys {
     decoder: SnapshotDecoder,
     /// The keys that were read and not yet consumed.
     rest: Option<(GroupName, VecDeque<ItemHash>)>,
-    /// The tenants of the erasure marks read so far. Marks sort first.
+    /// The greatest horizon read so far. Horizons sort first.
+    pub(super) horizon: Horizon,
+    /// The tenants of the erasure marks read so far. Marks sort before the keys that they hide.
     pub(super) erased: ErasedTenants,
     /// The readings that were read and not yet consumed. They follow the keys, and ascend by id.
     readings: VecDeque<(ReadingId, Version)>,
@@ -38,6 +40,7 @@ impl Keys {
             stream: peer.snapshot().await?,
             decoder: SnapshotDecoder::default(),
             rest: None,
+            horizon: Horizon::NONE,
             erased: ErasedTenants::default(),
             readings: VecDeque::new(),
             has_ended: false,
@@ -83,6 +86,7 @@ impl Keys {
             self.has_ended = true;
             return Ok(());
         };
+        self.horizon = group.horizon().unwrap_or(self.horizon);
         self.erased.extend(group.erased());
         match group.version() {
             Some(version) => {
