@@ -91,6 +91,13 @@ def names_an_expired_period(page: Page, url: str) -> None:
         expect(page.locator(".total")).to_have_text("7")
 
 
+def explains_a_tenant_without_meters(page: Page, url: str) -> None:
+    for view in ["usage?prefix=left", "tenants/left"]:
+        page.goto("about:blank")
+        page.goto(f"{url}/#/{view}")
+        expect(page.get_by_text("Any readings before 31 May 2025, 22:00 (UTC) have expired.")).to_be_visible()
+
+
 def run_retention(browser: Browser, url: str, admin: str, customer: str) -> None:
     """The customer's key reads only the tenant acme."""
     messages: list[str] = []
@@ -109,4 +116,9 @@ def run_retention(browser: Browser, url: str, admin: str, customer: str) -> None
     keeps_calendar_months(page, url)
     compares_only_whole_periods(page, url)
     names_an_expired_period(page, url)
+    post("readings", [reading("late", "01-10T12", "left", tokens=1)])
+    button(page, "Sign out").click()
+    sign_in(page, admin)
+    expect(button(page, "Sign out")).to_be_visible()
+    explains_a_tenant_without_meters(page, url)
     assert all("Failed to load resource" in message for message in messages), messages

@@ -4,7 +4,7 @@ import { bars } from "./bars.js";
 import { allTime, busiestMeter } from "./busiest.js";
 import { Failure, h, mayPass, refill, refreshing, setText, trouble } from "./dom.js";
 import { download } from "./download.js";
-import { HORIZON_MOVED, expiredNotice } from "./horizon.js";
+import { HORIZON_MOVED, expiredNotice, expiryRemark } from "./horizon.js";
 import { howToSend, warning } from "./notices.js";
 import { addressOf, choiceOf, instantLabel, spanLabel, spanOf } from "./period.js";
 import { groupRanking } from "./ranking.js";
@@ -106,8 +106,8 @@ function results(session, apply) {
   const summary = h("div", { class: "box summary" }, h("div", { class: "row" }, headline, saving.button), compared, saving.status, legend, chart.element);
   const empty = h("div", { class: "box", role: "status" });
   const element = h("div", { class: "results", hidden: true }, summary, empty, groups.element, tenants.elements);
-  /** @type {(totals: Totals, selection: Selection) => void} */
-  const show = (totals, selection) => {
+  /** @type {(totals: Totals, selection: Selection, expiry: HTMLElement[]) => void} */
+  const show = (totals, selection, expiry) => {
     shown = { totals, selection };
     const choice = { ...selection, prefix: "", order: "", top: "", cursor: "" };
     const view = viewOf(totals, choice);
@@ -122,7 +122,7 @@ function results(session, apply) {
     if (view.content) chart.set(totals.buckets, totals.step, view.content);
     groups.show(view.grouping);
     tenants.show(view, totals, selection);
-    refill(empty, whyEmpty(totals, selection, session));
+    refill(empty, expiry, whyEmpty(totals, selection, session));
     empty.hidden = !empty.firstChild;
   };
   /** The last answer stays in view, so that the page does not jump, but is no longer offered for download. */
@@ -184,7 +184,9 @@ export function allUsage(address, session) {
     const pause = (/** @type {number} */ least) => Math.max(least, (performance.now() - began) * PAUSE_FACTOR);
     try {
       const totals = await readAddress(address, form, signal);
-      view.show(totals, selectionOf(address));
+      const selection = selectionOf(address);
+      const hasOnlyZeros = !selection.meter && totals.rows.length > 0 && isIdle(totals);
+      view.show(totals, selection, hasOnlyZeros ? await expiryRemark(selection.tz, signal) : []);
       refill(problem, warning(totals), ungrouped(totals.grand?.failure));
       setText(loading, "");
       return pause(totals.rows.length || address.get("meter") ? REFRESH_MS : WAITING_MS);

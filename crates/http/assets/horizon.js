@@ -1,7 +1,7 @@
 // Follows the horizon, before which readings have expired.
-// Invariant: each read learns the horizon from the service's refusal, so no page uses a horizon that has moved.
+// Invariant: each read learns the horizon from the service, so no page uses a horizon that has moved.
 
-import { Failure, h } from "./dom.js";
+import { Failure, h, read } from "./dom.js";
 import { addDays, instantLabel, localTime, todayIn } from "./period.js";
 
 /** @typedef {import("./period.js").Choice} Choice */
@@ -54,4 +54,13 @@ export function expiredNotice(horizon, tz, hrefOf) {
   const kept = { range: "", from: `${localTime(tz, Date.parse(horizon)).slice(0, 8)}01`, to: addDays(todayIn(tz), 1), step: "" };
   return h("div", { class: "box expired" }, h("strong", {}, "This period has expired"),
     h("p", {}, `Readings are kept since ${instantLabel(horizon, tz)}. `, h("a", { href: hrefOf(kept) }, "Show the readings since then")));
+}
+
+/** @type {(tz: string, signal: AbortSignal) => Promise<HTMLElement[]>} For an empty page, whose meters a purge may have removed. */
+export async function expiryRemark(tz, signal) {
+  /** @type {Promise<{expired_before: string | null}>} */
+  const asking = read("expire?consistency=eventual", signal);
+  const horizon = (await asking.catch(() => null))?.expired_before;
+  signal.throwIfAborted();
+  return horizon ? [h("p", {}, `Any readings before ${instantLabel(horizon, tz)} have expired.`)] : [];
 }

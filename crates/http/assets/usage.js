@@ -5,7 +5,7 @@ import { allTime, busiestMeter } from "./busiest.js";
 import { csvField, filePart, saveCsv } from "./csv.js";
 import { Failure, count, h, mayPass, name, read, refill, refreshing, setText, trouble } from "./dom.js";
 import { download } from "./download.js";
-import { HORIZON_MOVED, expiredNotice, unexpired, withSince } from "./horizon.js";
+import { HORIZON_MOVED, expiredNotice, expiryRemark, unexpired, withSince } from "./horizon.js";
 import { howToSend, warning } from "./notices.js";
 import { UNITS, addDays, addressOf, choiceOf, periodLabel, queryOf, spanOf, todayIn } from "./period.js";
 import { groupRanking } from "./ranking.js";
@@ -75,7 +75,9 @@ async function explain(reading, { tz, exact }) {
     // Without an exact answer, the page does not claim that there are no events.
     const all = await ever.catch(() => null);
     reading.signal.throwIfAborted();
-    if (all?.exact && all.total === 0) return howToSend("This tenant has no events yet.", tenant, reading.hasKey);
+    if (all?.exact && all.total === 0) {
+      return [...await expiryRemark(tz, reading.signal), ...howToSend("This tenant has no events yet.", tenant, reading.hasKey)];
+    }
     months.set(tz, all?.total ? spanOf(all.buckets.filter((bucket) => bucket.count)) : null);
   }
   const span = months.get(tz);
