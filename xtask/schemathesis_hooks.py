@@ -61,8 +61,6 @@ def keep_invalid(case: schemathesis.Case, mutated: set[str | None]) -> None:
     """schemathesis.toml replaces these parameters by valid values, also where a case meant them to be invalid."""
     for name in mutated & {"after", "partial", "timeout_ms", "dry_run"} & (case.query or {}).keys():
         case.query[name] = "!"
-    if case.path == "/expire" and mutated & {"before", "tz"}:
-        case.query["before"] = "!"
 
 
 @schemathesis.hook
