@@ -73,11 +73,13 @@ pub(super) fn remedy(error: &ClientError) -> &'static str {
     }
 }
 
-/// Like [`remedy`], for a command that reads the period from `--from` on.
-pub(super) fn period_remedy(error: &ClientError) -> String {
+/// An error with its remedy, for a command that reads the period from `--from` on.
+pub(super) fn period_error(error: &ClientError) -> String {
     match error.expired_before() {
-        Some(horizon) => format!("; use --from {horizon} or later"),
-        None => remedy(error).to_owned(),
+        Some(horizon) => format!(
+            "rejected with 410: the start of the period has expired; use --from {horizon} or later"
+        ),
+        None => format!("{error}{}", remedy(error)),
     }
 }
 

@@ -21,20 +21,17 @@ use self::layout::Layout;
 use self::pages::{ListReader, Pages};
 use super::export::{progress_bar, read_page};
 use super::print::print;
-use super::retry::{period_remedy, warn};
+use super::retry::{period_error, warn};
 use super::usage::{ERASED_READINGS, NO_TENANTS, names, unknown_name};
 
 /// Why a list of readings is not what was asked for.
 #[derive(Debug, Error)]
 pub enum ReadingsError {
     /// Nothing was printed.
-    #[error("{0}{remedy}", remedy = period_remedy(.0))]
+    #[error("{why}", why = period_error(.0))]
     Client(#[from] ClientError),
     /// A page failed after this number of readings.
-    #[error(
-        "the list is incomplete after {0} readings: {1}{remedy}",
-        remedy = period_remedy(.1)
-    )]
+    #[error("the list is incomplete after {0} readings: {why}", why = period_error(.1))]
     Incomplete(u64, ClientError),
     /// A page was not exact.
     #[error(

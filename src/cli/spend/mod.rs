@@ -66,7 +66,10 @@ fn client(args: &SpendArgs) -> Result<Client, ClientError> {
 
 fn with_advice(mut error: ClientError) -> String {
     if let Some(horizon) = error.expired_before() {
-        return format!("{error}; each --limit needs from={horizon} or later");
+        return format!(
+            "rejected with 410: old readings have expired, so each --limit needs from={horizon} or \
+             later; nothing was stored"
+        );
     }
     if let ClientError::Refused { status, detail, .. } = &mut error {
         *detail = ClientError::with_remedy(*status, std::mem::take(detail));

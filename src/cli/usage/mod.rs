@@ -30,19 +30,16 @@ use self::pager::print_pages;
 pub(super) use self::pager::read_shrinking;
 pub(super) use self::table::date;
 use super::export::progress_bar;
-use super::retry::period_remedy;
+use super::retry::period_error;
 
 /// Why the usage is not what was asked for.
 #[derive(Debug, Error)]
 pub enum UsageError {
     /// Nothing was printed.
-    #[error("{0}{remedy}", remedy = period_remedy(.0))]
+    #[error("{why}", why = period_error(.0))]
     Client(#[from] ClientError),
     /// A page failed after this number of tenants.
-    #[error(
-        "the usage is incomplete after {0} tenants: {1}{remedy}",
-        remedy = period_remedy(.1)
-    )]
+    #[error("the usage is incomplete after {0} tenants: {why}", why = period_error(.1))]
     Incomplete(u64, ClientError),
     /// An answer was not exact.
     #[error(
