@@ -19,8 +19,8 @@ const BROUGHT_BACK: &str = "Voids and erasures may be among the losses: their it
                             again. Void and erase them again; to repeat that does no harm.\n";
 
 /// The warning after a loss in a store that has had a horizon.
-const HORIZON_LOST: &str = "The last expiry may be among the losses, and its periods would then \
-    read as 0. Repeat `headcount expire` with the same date before you bill or close.\n";
+const HORIZON_LOST: &str = "The last expiry may be among the losses. Repeat `headcount expire` \
+    with the same date.\n";
 
 /// Makes a data directory from what can be read of a damaged one, or of a backup. Returns whether
 /// the summary was written.

@@ -279,6 +279,7 @@ fn read_committed_state(
         checkpoint::read(files, number, commit, partitioning)?
     };
     committed.has_extended = manifest.has_extended;
+    committed.horizon = manifest.horizon;
     if manifest.epochs != 0 {
         committed.position.open_cold(files, manifest.epochs)?;
     }
@@ -290,7 +291,6 @@ fn read_committed_state(
     if manifest.has_deletions {
         let ids = committed.totals.ids;
         committed.restore_erased(kinds::marked(runs)?);
-        committed.horizon = kinds::horizon(runs)?;
         committed.totals = kinds::visible(runs, committed.erased())?;
         return (committed.totals.ids == ids)
             .then_some(committed)

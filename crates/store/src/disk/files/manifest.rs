@@ -9,13 +9,14 @@
 //! on the file of epochs (u64; in version 3 not 0), from version 6 on whether there may be
 //! voids, marks or readings (u8) and the last commit that needs no replay for the ledger (u64),
 //! from version 7 on the same commit for lines (u64) and whether readings may be extended (u8),
-//! CRC-32 (u32) of all preceding bytes. In version 8, either commit may be [`NOT_DERIVED`].
+//! in version 8 the horizon (u64, Unix milliseconds), CRC-32 (u32) of all preceding bytes. In
+//! version 8, either commit may be [`NOT_DERIVED`].
 
 use crate::StoreError;
 use crate::disk::run::Run;
 use crate::fs::vfs::Files;
 use crate::util::bytes::{Format, append_checksum, layout};
-use headcount_model::{GroupKind, Partitioning};
+use headcount_model::{GroupKind, Horizon, Partitioning};
 
 /// The name of the file.
 pub(crate) use crate::data_dir::MANIFEST as NAME;
@@ -108,6 +109,9 @@ pub(crate) struct Manifest {
     /// Whether the store may have a horizon. Set before the first is written. Implies
     /// `has_deletions`.
     pub(crate) has_horizon: bool,
+    /// The greatest horizon in the runs. A salvage that loses its key thus still refuses expired
+    /// periods, instead of adding up their stubs to 0.
+    pub(crate) horizon: Horizon,
     pub(crate) partitioning: Partitioning,
     /// The last commit that the runs and the checkpoint contain; 0 for none.
     pub(crate) commit: u64,
@@ -133,6 +137,7 @@ impl Manifest {
             lines_derived: None,
             has_extended: false,
             has_horizon: false,
+            horizon: Horizon::NONE,
             partitioning,
             commit: 0,
             checkpoint: 0,
@@ -211,6 +216,8 @@ impl Manifest {
                 || self.first_segment == previous.first_segment)
         {
             Some("its commit advanced without a new checkpoint and segment")
+        } else if self.horizon < previous.horizon {
+            Some("its horizon went back")
         } else if !runs.is_sorted_by(|one, next| one < next) {
             Some("it lists a run twice")
         } else if files.any(|number| *number >= self.next_number) {
@@ -303,6 +310,9 @@ impl Manifest {
             out.extend_from_slice(&derived.to_le_bytes());
             out.push(self.has_extended.into());
         }
+        if self.has_horizon {
+            out.extend_from_slice(&self.horizon.ms().to_le_bytes());
+        }
         append_checksum(&mut out);
         out
     }
@@ -329,6 +339,7 @@ impl Manifest {
             lines_derived: None,
             has_extended: false,
             has_horizon: version == WITH_HORIZON.version,
+            horizon: Horizon::NONE,
             partitioning: Partitioning::new(cursor.u16()?)?,
             commit: cursor.u64()?,
             checkpoint: cursor.u64()?,
@@ -351,8 +362,11 @@ impl Manifest {
         if version >= WITH_LINES.version {
             (manifest.lines_derived, manifest.has_extended) = (Some(cursor.u64()?), cursor.bool()?);
         }
-        for derived in [&mut manifest.derived, &mut manifest.lines_derived] {
-            derived.take_if(|commit| manifest.has_horizon && *commit == NOT_DERIVED);
+        if manifest.has_horizon {
+            manifest.horizon = Horizon::at_ms(cursor.u64()?);
+            for derived in [&mut manifest.derived, &mut manifest.lines_derived] {
+                derived.take_if(|commit| *commit == NOT_DERIVED);
+            }
         }
         (cursor.remaining() == 0).then_some(manifest)
     }
@@ -380,13 +394,14 @@ mod tests {
             let partitioning = Partitioning::SINGLE;
             let epochs = if is_former { 0 } else { epochs };
             let lines = lines.filter(|_| derived.is_some() && is_dated && !is_former);
+            let has_horizon = has_horizon && has_deletions && is_dated && !is_former;
             let manifest = Manifest {
                 lines_derived: lines.map(|lines| lines.0),
                 has_extended: lines.is_some_and(|lines| lines.1),
                 is_former, partitioning, commit, checkpoint, epochs, first_segment, next_number,
                 runs, is_dated: is_dated && !is_former,
                 has_deletions: has_deletions && is_dated && !is_former,
-                has_horizon: has_horizon && has_deletions && is_dated && !is_former,
+                has_horizon, horizon: Horizon::at_ms(if has_horizon { commit / 3 } else { 0 }),
                 derived: derived.filter(|_| is_dated && !is_former),
             };
             let mut bytes = manifest.encode();

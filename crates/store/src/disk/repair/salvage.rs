@@ -51,7 +51,7 @@ pub struct Salvaged {
     pub is_loss_mixed: bool,
     /// Whether the store has ever had a void or a mark. A loss may then bring items back.
     pub has_taken_back: bool,
-    /// Whether the store has had a horizon. If that is lost, expired periods read as 0.
+    /// Whether the store has had a horizon. A loss may then include its key, or stubs.
     pub has_horizon: bool,
     /// Whether damaged blocks may have had readings, corrections or their voids.
     pub may_lack_readings: bool,

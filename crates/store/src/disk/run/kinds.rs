@@ -8,9 +8,7 @@ use super::Run;
 use super::counts::{LAST_HASH, LoadedBlock, TenantsIter};
 use crate::StoreError;
 use crate::state::key_totals::KeyTotals;
-use headcount_model::{
-    ErasedTenants, GroupKind, GroupName, Horizon, ItemHash, Partitioning, TenantName,
-};
+use headcount_model::{ErasedTenants, GroupKind, GroupName, ItemHash, Partitioning, TenantName};
 
 impl Run {
     /// The run's key counts by kind.
@@ -72,18 +70,6 @@ pub(crate) fn marked(runs: &[Arc<Run>]) -> Result<ErasedTenants, StoreError> {
         erased.insert(tenant);
     }
     Ok(erased)
-}
-
-/// The greatest horizon in `runs`.
-pub(crate) fn horizon(runs: &[Arc<Run>]) -> Result<Horizon, StoreError> {
-    let has_horizon = |run: &&Arc<Run>| run.first_kind() == GroupKind::Horizon;
-    let runs = Vec::from_iter(runs.iter().filter(has_horizon).cloned());
-    let mut groups = TenantsIter::new(Vec::new(), &runs, Partitioning::SINGLE, |_| false)?;
-    let mut greatest = Horizon::NONE;
-    while let Some(next) = groups.next()?.and_then(|(group, _)| group.horizon()) {
-        greatest = next;
-    }
-    Ok(greatest)
 }
 
 /// The counts by kind of the keys in `runs` that `erased` hides.

@@ -185,6 +185,7 @@ fn write(
         next.commit = flush.image.commit;
         next.set_checkpoint(of_checkpoint, spill.is_some());
         next.first_segment = flush.next_segment;
+        next.horizon = flush.image.committed.horizon();
         next.runs.extend(run.as_deref().map(RunEntry::from));
     })?;
     shared.change_version(|next| {

@@ -95,9 +95,9 @@ static MERGING: Mutex<()> = Mutex::new(());
 /// Merges all runs with readings for the request `due`, unless another store has its turn. It never
 /// takes the reserves, so that posts continue.
 fn merge_readings(shared: &Shared, due: ReadingsPurge) -> Result<(), StoreError> {
+    // Read before the runs, so that they have all lines before this horizon.
+    let horizon = shared.manifest.lock().horizon;
     let mut runs = shared.version().runs.clone();
-    // No line before this horizon is in a memtable, or will be in a later run.
-    let horizon = kinds::horizon(&runs)?;
     runs.retain(|run| run.has_chunks);
     // A single run has no replaced versions, because a flush merges too.
     if runs.len() > 1 || !(runs.is_empty() || horizon.is_none()) {

@@ -284,6 +284,7 @@ impl DiskStore {
                 next.allow(GroupKind::Readings);
                 next.has_extended |= committed.has_extended;
             }
+            next.horizon = committed.horizon();
         })?;
         self.check_dir()?;
         let replaced = {

@@ -107,6 +107,7 @@ impl DiskStore {
             next.commit = self.commit;
             next.set_checkpoint(of_checkpoint, spill.is_some());
             next.first_segment = segment;
+            next.horizon = unflushed.image.committed.horizon();
             next.runs.extend(run.as_ref().map(RunEntry::from));
         });
         if changed.as_ref().is_err_and(StoreError::is_full) {
