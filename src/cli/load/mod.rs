@@ -244,11 +244,13 @@ async fn compare(
     let (accepted, rivals) = (load.totals.accepted.get(), load.amounts.lock().rivals());
     let mut compared = load.compared.lock().without(rivals);
     let is_complete = matches!(outcome, Ok(()) | Err(LoadError::Skipped(_)));
-    if is_complete && accepted > load.totals.new.get() + compared.found() {
-        let sample = std::mem::take(&mut *load.sample.lock());
+    if is_complete {
+        let needs_sample = accepted > load.totals.new.get() + compared.found();
+        let sample = needs_sample.then(|| std::mem::take(&mut *load.sample.lock()));
         let sampled = async {
-            let horizon = load.expired.horizon(client).await.unwrap_or_default();
-            Some(sample.retained(horizon)?.compare(&load.args).await)
+            load.expired.check(client, &load.totals).await;
+            let sample = sample?.retained(load.expired.horizon(client).await.unwrap_or_default());
+            Some(sample?.compare(&load.args).await)
         };
         tokio::select! {
             sampled = sampled => {

@@ -44,6 +44,11 @@ impl<'a> Poster<'a> {
 
     /// Posts a batch, in parts if necessary.
     pub(super) async fn post(&self, batch: SourceBatch) {
+        // Before a post, not after: once all rows are acknowledged, a signal is no failure.
+        self.load
+            .expired
+            .check(&self.client, &self.load.totals)
+            .await;
         // The remaining parts, and whether each is in doubt; the next one is last.
         let mut parts = vec![(batch, false)];
         while let Some((part, mut in_doubt)) = parts.pop() {
@@ -145,10 +150,8 @@ impl<'a> Poster<'a> {
         if !*in_doubt {
             totals.in_doubt.subtract(items as u64);
         }
-        if let (Target::Readings, Step::Done { accepted, refused }) = (part.target, &step)
-            && let Some(expired) = self.expired_rows(expired, part, refused).await
-        {
-            self.load.expired.add(*accepted, expired);
+        if let (Target::Readings, Step::Done { refused, .. }) = (part.target, &step) {
+            self.load.expired.add(part, indexes(refused), expired);
         }
         step
     }
@@ -163,27 +166,6 @@ impl<'a> Poster<'a> {
             Ok(outcome) => (Ok(outcome.post), outcome.expired),
             Err(failed) => (Err(failed), None),
         }
-    }
-
-    /// How many acknowledged rows of a part had expired. A cluster does not report that.
-    async fn expired_rows(
-        &self,
-        reported: Option<u64>,
-        part: &SourceBatch,
-        refused: &ItemErrors,
-    ) -> Option<u64> {
-        // A node may report an id only once, however many rows have it.
-        if reported == Some(0) {
-            return reported;
-        }
-        let Some(horizon) = self.load.expired.horizon(&self.client).await else {
-            return reported;
-        };
-        let has_old_rows = self.load.totals.times.lock().begins_before(horizon);
-        let counted =
-            has_old_rows.then(|| part.without(&indexes(refused)).readings_before(horizon));
-        // The horizon may have risen since it was read.
-        Some(counted.max(reported).unwrap_or(0))
     }
 
     /// Reports each rejected item with its line.
