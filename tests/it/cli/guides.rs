@@ -127,6 +127,14 @@ fn the_retention_job_is_safe_to_repeat_after_a_crash() {
     crash_at("2025-08-01", "negative");
     shell.run("sh retain.sh 2025-08-01");
     assert_eq!(balances("2024-07-01"), "-62.5 0\n");
+
+    // The state after a salvage: the job remembers a later horizon than the service has.
+    shell.run("sed -i s/2024-06-30/2024-07-31/ last-horizon");
+    assert!(
+        shell
+            .run("! sh retain.sh 2025-08-01 2>&1")
+            .contains("has fallen")
+    );
 }
 
 #[test]
