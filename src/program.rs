@@ -104,10 +104,7 @@ async fn execute(command: Command, format: ErrorFormat) -> ExitCode {
         Command::Close(args) => asked(cli::close(&args).await, format),
         Command::Health(args) => asked(cli::health(args).await, format),
         Command::Status(args) => asked(cli::status(&args).await, format),
-        Command::Load(args) => match cli::load(&args).await {
-            Ok(()) => ExitCode::SUCCESS,
-            Err(error) => failed(&error, format, error.exit_status()),
-        },
+        Command::Load(args) => load(&args, format).await,
         Command::Void(args) => match cli::void(&args).await {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => failed(&error, format, error.exit_status()),
@@ -128,6 +125,13 @@ async fn execute(command: Command, format: ErrorFormat) -> ExitCode {
         Command::Restore(args) => asked(cli::restore(&args), format),
         Command::Completions(args) => ExitCode::from(u8::from(!cli::completions(&args))),
         Command::Man(args) => done(cli::man(&args), format),
+    }
+}
+
+async fn load(args: &cli::LoadArgs, format: ErrorFormat) -> ExitCode {
+    match cli::load(args).await {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => failed(&error, format, error.exit_status()),
     }
 }
 
