@@ -20,6 +20,9 @@ mod backlog;
 mod conflicts;
 mod copies;
 mod events;
+#[path = "../common/expiring.rs"]
+mod expiring;
+mod expiry;
 mod faults;
 mod full_disk;
 #[path = "../common/kinds.rs"]

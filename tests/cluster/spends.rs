@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use crate::checker::spends::Outcome;
 use crate::cluster::spenders::Spenders;
 use crate::cluster::{Cluster, Setup};
+use crate::expiring::HORIZON;
 use crate::node::{ApiResponse, client_builder, run};
 use crate::operations::status::status;
 use crate::partitions::{BUSY, moves, placement};
@@ -297,4 +298,26 @@ async fn an_exact_default_read_includes_a_forwarded_spend() {
         }
     });
     assert_eq!(total.await, "9");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_coordinator_spends_in_an_expired_period_or_with_an_expired_id() {
+    let mut cluster =
+        Cluster::start(Setup::new().counters(&["c1"]).coordinators(2).patient()).await;
+    let mut old = body("old", 1);
+    assert_eq!(spend(&mut cluster, 0, &old).await.status, 200);
+    let expire = format!("/expire?before={HORIZON}");
+    wait::until("an expiry", async || {
+        let answer = post(&mut cluster, 0, &expire, &Value::Null).await;
+        (answer.status == 200).then_some(()).ok_or(answer.text)
+    })
+    .await;
+    old["time"] = json!(HORIZON);
+    old["limits"][0]["from"] = json!(HORIZON);
+    for coordinator in [0, 1] {
+        let all_time = spend(&mut cluster, coordinator, &body("new", 1)).await;
+        all_time.assert_problem(410, "expired");
+        assert_eq!(all_time.json["expired_before"], HORIZON);
+        assert_eq!(spend(&mut cluster, coordinator, &old).await.status, 409);
+    }
 }

@@ -48,7 +48,7 @@ fn erasure(name: &'static str, path: &'static str) -> Change {
     }
 }
 
-/// Each is of one id, and so of one partition, unless it erases.
+/// Each is of one id, and so of one partition, unless it erases or expires.
 pub fn changes() -> Vec<Change> {
     let event = json!({"tenant": "counted", "id": 0, "time": NOON});
     let of = |kind: &GroupKind| match kind {
@@ -64,13 +64,18 @@ pub fn changes() -> Vec<Change> {
                 items("metered", 1, 1),
             ),
         ],
-        GroupKind::Horizon => Vec::new(),
+        // No reading is that old, so only the horizon itself differs.
+        GroupKind::Horizon => vec![post(
+            "an expiry",
+            "/expire?before=2025-05-01T00:00:00Z",
+            Value::Null,
+        )],
         GroupKind::Mark => vec![
             erasure("erased items", "/tenants/counted"),
             erasure("erased readings", "/tenants/metered"),
         ],
     };
-    // Erasures come last, so that all changes can be made to one service.
+    // Erasures follow the posts, so that all changes can be made to one service.
     GroupKind::ALL.iter().rev().flat_map(of).collect()
 }
 
@@ -98,15 +103,16 @@ pub async fn post_base(http: &Client, url: &str) {
     }
 }
 
-/// The count, the usage and the sum, once they are exact. Each of the [`changes`] alters one.
+/// The exact count, usage, sum and horizon. Each of the [`changes`] alters one.
 pub async fn bill(http: &Client, url: &str) -> Vec<Value> {
     let mut bill = Vec::new();
     for (path, field) in [
-        ("counted/count?".to_owned(), "count"),
-        (format!("counted/usage?{MAY}&"), "total"),
-        (format!("metered/meters/cost?{MAY}&"), "total"),
+        ("items/counted/count?".to_owned(), "count"),
+        (format!("items/counted/usage?{MAY}&"), "total"),
+        (format!("items/metered/meters/cost?{MAY}&"), "total"),
+        ("expire?".to_owned(), "expired_before"),
     ] {
-        let url = format!("{url}/items/{path}consistency=strong&timeout_ms=2000");
+        let url = format!("{url}/{path}consistency=strong&timeout_ms=2000");
         let exact = wait::until("an exact answer", async || {
             let answer = ApiResponse::of(http.get(&url)).await;
             let value = (answer.json["exact"] == true).then(|| answer.json[field].clone());

@@ -20,6 +20,8 @@ mod clients;
 mod clock;
 mod dashboard;
 mod deploy;
+#[path = "../common/expiring.rs"]
+mod expiring;
 #[path = "../common/kinds.rs"]
 mod kinds;
 mod lifecycle;

@@ -45,7 +45,7 @@ impl Shares {
     async fn is_well(&mut self) {
         self.cluster.replicas_hold(self.items).await;
         self.post().await;
-        let expected: [Value; 3] = [self.items.into(), 0.into(), "1000".into()];
+        let expected: [Value; 4] = [self.items.into(), 0.into(), "1000".into(), Value::Null];
         assert_eq!(bill(&self.cluster.http, &self.url).await, expected);
         wait::until("a healthy status", async || {
             let ran = run(&["status", "--url", &self.url]);

@@ -6,6 +6,7 @@
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
+use serde_json::json;
 use tempfile::TempDir;
 
 use super::harmful_history::{backup, is_refused, restore, succeeds, text};
@@ -74,6 +75,8 @@ async fn the_own_backup_joins_beside_a_peer_that_is_behind_and_undoes_no_change(
     cluster.start_counters();
     cluster.wait_until_complete().await;
     let (http, url) = (cluster.http.clone(), cluster.coordinator(0).process.url());
+    // An expiry reads its result, and the coordinator's startup read needs both replicas.
+    cluster.exact_count(0, "nobody", "").await;
     disk.fill();
     let mut filler = 0;
     wait::until("replicas of c2 that take nothing", async || {
@@ -110,8 +113,8 @@ async fn the_own_backup_joins_beside_a_peer_that_is_behind_and_undoes_no_change(
     .await;
     disk.free();
     cluster.replicas_hold(filler + 100).await;
-    let expected: [serde_json::Value; 3] = [100.into(), 1.into(), "1015".into()];
-    assert_eq!(bill(&http, &url).await, expected);
+    let expected = json!([100, 1, "1015", "2025-05-01T00:00:00Z"]);
+    assert_eq!(json!(bill(&http, &url).await), expected);
 }
 
 /// Neither has a post that the other lacks, so only the restore of the copy tells them apart.

@@ -15,16 +15,16 @@ use crate::wait;
 
 const STRONG: &str = "consistency=strong";
 
-pub(super) fn text(path: &Path) -> &str {
+pub(crate) fn text(path: &Path) -> &str {
     path.to_str().expect("UTF-8")
 }
 
-pub(super) fn succeeds(args: &[&str]) {
+pub(crate) fn succeeds(args: &[&str]) {
     let ran = run(args);
     assert!(ran.status.success(), "{args:?}: {}", ran.stderr);
 }
 
-pub(super) fn backup(url: &str, flags: &[&str]) -> TempDir {
+pub(crate) fn backup(url: &str, flags: &[&str]) -> TempDir {
     let dir = TempDir::new().expect("a directory");
     succeeds(&[&["backup", "--url", url, "--to", text(dir.path())], flags].concat());
     dir
@@ -41,7 +41,7 @@ async fn void(url: &str, http: &reqwest::Client, voids: &Value) {
 }
 
 /// Makes the directory of a counter, in a cluster of `counters` with two replicas.
-pub(super) fn restore(cluster: &Cluster, from: &Path, name: &str, counters: &str) {
+pub(crate) fn restore(cluster: &Cluster, from: &Path, name: &str, counters: &str) {
     let dir = cluster.data_dir(name);
     let args = ["restore", "--from", text(from), "--data-dir", text(&dir)];
     let flags = ["--name", name, "--counters", counters, "--replicas", "2"];
@@ -50,7 +50,7 @@ pub(super) fn restore(cluster: &Cluster, from: &Path, name: &str, counters: &str
 
 /// Waits for the end of a counter, whose log must have all of `parts`.
 #[track_caller]
-pub(super) fn is_refused(cluster: &mut Cluster, name: &str, parts: &[&str]) {
+pub(crate) fn is_refused(cluster: &mut Cluster, name: &str, parts: &[&str]) {
     let process = &mut cluster.counter(name).process;
     assert_eq!(process.wait().code(), Some(1));
     let log = process.log().replace("\\\"", "\"");

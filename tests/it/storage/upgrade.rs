@@ -1,4 +1,4 @@
-//! Voids, erasures, purges, reopenings, backups and restores on what earlier releases wrote.
+//! Deletions, expiries, purges, reopenings, backups and restores on what earlier releases wrote.
 //!
 //! Invariant: each keeps what the earlier release had acknowledged and taken back, also after a
 //! crash. `tests/fixtures/README.md` lists what the fixtures have.
@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::backup::{shell, tells};
+use crate::api::meters::post;
 use crate::node::{ApiResponse, Node, items};
 use headcount_model::Decimal;
 
@@ -406,6 +407,46 @@ async fn assert_chunks_are_kept(release: &str) {
         assert_eq!(assert_busy(&service.node).await, listed);
     }
     assert!(service.runs().is_disjoint(&old_runs));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn old_readings_expire_and_later_ones_are_unchanged() {
+    // Within the summaries of `busy`, and after the first readings of `acme`.
+    const HORIZON: &str = "2025-05-01T14:07:00Z";
+    let kept = async |node: &Node| {
+        let mut answers = Vec::new();
+        for path in [
+            "/meters/tokens?by=model&",
+            "/items/acme/readings?",
+            "/items/busy/readings?",
+        ] {
+            let answer = node
+                .get(&format!("{path}from={HORIZON}&to=2025-06-01&limit=1000"))
+                .await;
+            assert_eq!(answer.status, 200, "{}", answer.text);
+            answers.push(["tenants", "readings"].map(|field| answer.json[field].clone()));
+        }
+        answers
+    };
+    for (release, source, contents) in SOURCES.into_iter().filter(|source| source.1 == "folder") {
+        let mut service = Upgraded::from(release, source);
+        let before = kept(&service.node).await;
+        service.run(&format!("expire --before {HORIZON} --yes --force"));
+        if contents.cost.is_some() {
+            let retry =
+                json!({"tenant": "acme", "id": 140, "time": HORIZON, "values": {"tokens": 7}});
+            post(&service.node, "/readings", retry).await;
+        }
+        service
+            .has(Contents {
+                cost: None,
+                ..contents
+            })
+            .await;
+        assert_eq!(kept(&service.node).await, before);
+        let may = service.node.get("/meters/tokens?from=2025-05-01").await;
+        may.assert_problem(410, "expired");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
