@@ -23,7 +23,7 @@ OTHERS='benchmarks/compare testing/fuzz testing/races testing/simulator'
 
 # Crashes, full disks, backups and upgrades of a single node.
 STORAGE='disk::tests::crash:: ::a_fault_at_every_operation storage::backup:: storage::full_disk:: storage::off_site::
-    storage::upgrade:: storage::damaged_backup::'
+    storage::upgrade:: storage::damaged_backup:: storage::expiry::'
 
 # The longest tests of a single node.
 LONGEST='disk::tests::crash::full::a_disk_that disk::run::block::tests::blocks_survive api::fair_usage::
@@ -241,6 +241,7 @@ stage_simulator() {
     profile=dev
     sim --scenarios --seeds 13
     sim --readings --seeds 1000000 --limit-s 10
+    sim --readings --expiry --seeds 2
     sim --spends --seeds 4
 }
 
@@ -250,6 +251,7 @@ stage_simulator_long() {
     sim --scenarios --deletions --seeds 40
     sim --seeds 1000000 --limit-s 60
     sim --readings --seeds 1000000 --limit-s 60
+    sim --readings --expiry --seeds 1000000 --limit-s 60
     sim --spends --seeds 1000000 --limit-s 60
 }
 

@@ -64,7 +64,7 @@ pub fn flags(json: &Value) -> Flags {
 }
 
 /// A time in the month that begins at [`ORIGIN_S`], by RFC 3339.
-fn instant(second: u32) -> String {
+pub fn instant(second: u32) -> String {
     let (day, hour) = (1 + second / 86_400, second / 3_600 % 24);
     let (minute, second) = (second / 60 % 60, second % 60);
     format!("2025-05-{day:02}T{hour:02}:{minute:02}:{second:02}Z")

@@ -44,8 +44,8 @@ pub use dice::Dice;
 pub use events::{Dated, ORIGIN_S, Post, QUARTER_S};
 pub use plan::{CERTAIN_MS, Habits, follow};
 pub use readings::{
-    LIST_TURNS, METERED, METERS, MeterRead, READ_TURNS, Readings, SUM_TURNS, add_digests,
-    entry_digest,
+    HORIZONS_S, Horizons, LIST_TURNS, METERED, METERS, MeterRead, READ_TURNS, Readings, SUM_TURNS,
+    add_digests, entry_digest,
 };
 pub use usage::{Measure, QUARTERS, Step, Usage};
 pub use violation::Violation;

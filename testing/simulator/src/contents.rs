@@ -7,6 +7,7 @@ use std::cell::OnceCell;
 use std::collections::{HashMap, HashSet};
 
 use crate::cluster::SimCluster;
+use crate::expiry::horizon_at;
 use crate::usage::quarter;
 use headcount_checker::{Key, Ledger};
 use headcount_model::{
@@ -59,11 +60,21 @@ impl SimCluster {
             let Some(running) = self.running(&name) else {
                 continue;
             };
-            let checked = check_counts(&running.store);
+            let checked = check_counts(&running.store).and(self.check_horizon(&running.store));
             if let Err(why) = checked.and_then(|()| check_items(&running.store, &expected)) {
                 self.world.violated(format_args!("{name}: {why}"));
             }
         }
+    }
+
+    fn check_horizon(&self, store: &DiskReader) -> Result<(), String> {
+        let sent = self.world.ledger.lock().readings.horizons;
+        let horizon = store.committed().horizon();
+        let allowed = horizon_at(sent.acknowledged_s)..=horizon_at(sent.attempted_s);
+        allowed
+            .contains(&horizon)
+            .then_some(())
+            .ok_or_else(|| format!("it has {horizon:?} after {sent:?}"))
     }
 
     fn expected(&self) -> Expected {
@@ -106,7 +117,10 @@ fn possible(ledger: &Ledger) -> impl Iterator<Item = (GroupName, String, bool)> 
 
 /// Every key that was acknowledged, as group and id.
 pub(crate) fn acknowledged(ledger: &Ledger) -> impl Iterator<Item = (GroupName, String)> {
-    possible(ledger).filter_map(|(group, id, must)| must.then_some((group, id)))
+    let horizon = horizon_at(ledger.readings.horizons.acknowledged_s);
+    let horizon = (!horizon.is_none()).then(|| (GroupName::of_horizon(horizon), String::new()));
+    let keys = possible(ledger).filter_map(|(group, id, must)| must.then_some((group, id)));
+    keys.chain(horizon)
 }
 
 /// Tells whether a store has a key, or a mark that hides it; `None` if it cannot be read. A store
@@ -123,9 +137,8 @@ pub(crate) fn lookup(store: &DiskReader) -> impl Fn(&GroupName, &str) -> Option<
             reading.finish().ok()
         };
         match group.kind() {
-            GroupKind::Horizon | GroupKind::Mark | GroupKind::ReadingIds | GroupKind::Readings => {
-                Some(false)
-            }
+            GroupKind::Horizon => Some(group.horizon() <= Some(store.committed().horizon())),
+            GroupKind::Mark | GroupKind::ReadingIds | GroupKind::Readings => Some(false),
             GroupKind::Voids => is_voided(),
             GroupKind::Sightings => {
                 let all = sightings.get_or_init(|| keys_up_to(store, GroupKind::Sightings));
@@ -166,11 +179,11 @@ fn check_items(store: &DiskReader, expected: &Expected) -> Result<(), String> {
     let mut found = 0;
     for group in snapshot.items {
         let group = group.map_err(|error| error.to_string())?;
-        // `readings` checks those.
+        // `readings` and `check_horizon` check those.
         for hash in group
             .hashes
             .iter()
-            .filter(|_| group.kind() != GroupKind::ReadingIds)
+            .filter(|_| !matches!(group.kind(), GroupKind::ReadingIds | GroupKind::Horizon))
         {
             match expected.get(&(group.tenant.clone(), *hash)) {
                 Some((_, must)) => found += u64::from(*must),

@@ -17,6 +17,7 @@ mod cluster;
 mod contents;
 mod coverage;
 mod deletions;
+mod expiry;
 mod hardship;
 mod link;
 mod losses;
@@ -83,6 +84,9 @@ struct Args {
     /// The same as --deletions, and further clients post, correct and void readings.
     #[arg(long, conflicts_with = "scenarios")]
     readings: bool,
+    /// With --readings, let an operator expire and purge the earliest readings.
+    #[arg(long, requires = "readings", conflicts_with = "spends")]
+    expiry: bool,
     /// Let further clients spend against hard limits, and aim further faults at the spend lock.
     #[arg(long, conflicts_with_all = ["scenarios", "quiet"])]
     spends: bool,
@@ -134,6 +138,7 @@ impl Args {
             has_events: self.events || self.deletions || self.readings,
             has_deletions: self.deletions || self.readings,
             has_readings: self.readings,
+            has_expiry: self.expiry,
             ..plan
         }
     }

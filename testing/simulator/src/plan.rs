@@ -53,6 +53,8 @@ pub(crate) struct Plan {
     pub has_deletions: bool,
     /// Whether further clients post readings. Nor that.
     pub has_readings: bool,
+    /// Whether an operator expires readings. No seed draws this.
+    pub has_expiry: bool,
     /// Whether further clients spend, and further faults aim at the spend lock. No seed draws this.
     pub has_spends: bool,
     /// What happens instead of hardships.
@@ -91,6 +93,7 @@ impl Plan {
             .or(deletions)
             .or(self.has_events.then_some("events"))
             .into_iter()
+            .chain(self.has_expiry.then_some("expiry"))
             .chain(self.has_spends.then_some("spends"))
     }
 
@@ -124,6 +127,7 @@ impl Plan {
             has_events: false,
             has_deletions: false,
             has_readings: false,
+            has_expiry: false,
             has_spends: false,
             scenario: None,
         }

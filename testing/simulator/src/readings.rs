@@ -26,7 +26,8 @@ pub(crate) async fn work(cluster: &SimCluster, plan: &Plan) {
             world.pause(PAUSE_MS).await;
             let face = dice.below(plan.coordinators as u64) as usize;
             let done = if dice.below(3) == 0 {
-                read(cluster, face, dice.below(READ_TURNS)).await
+                let quarter = u32::from(plan.has_expiry && dice.below(3) > 0);
+                read(cluster, face, dice.below(READ_TURNS), quarter).await
             } else {
                 let number = world.ledger.lock().readings.draw(&mut dice);
                 // Also a late retry of any post.
@@ -59,12 +60,16 @@ async fn post(cluster: &SimCluster, face: usize, number: usize) -> Result<(), St
     Ok(())
 }
 
-async fn read(cluster: &SimCluster, face: usize, turn: u64) -> Result<(), String> {
+/// Reads a period that begins with `quarter`. Only the quarter-hour 0 ever expires.
+async fn read(cluster: &SimCluster, face: usize, turn: u64, quarter: u32) -> Result<(), String> {
     let (world, node) = (
         &cluster.world,
         cluster.coordinator(face).ok_or("no coordinator")?,
     );
-    let (begun, was_lenient) = (world.ledger.lock().readings.begin(turn), world.is_lenient());
+    let (begun, was_lenient) = (
+        world.ledger.lock().readings.begin_at(turn, quarter),
+        world.is_lenient(),
+    );
     let answer = timeout(POST_TIMEOUT, node.run(node.routes.get(&begun.path))).await;
     let (status, body) = answer
         .ok()
@@ -74,7 +79,10 @@ async fn read(cluster: &SimCluster, face: usize, turn: u64) -> Result<(), String
     if status == 503 || was_lenient || world.is_lenient() {
         return Err(json["detail"].to_string());
     }
-    let judged = world.ledger.lock().readings.judge(&begun, &json);
+    let judged = match status {
+        410 => world.ledger.lock().readings.judge_refusal(&begun),
+        _ => world.ledger.lock().readings.judge(&begun, &json),
+    };
     judged.inspect_err(|why| world.violated(why))
 }
 
@@ -89,7 +97,9 @@ pub(crate) async fn is_settled(cluster: &SimCluster, faces: usize) -> Result<(),
     }
     for face in 0..faces {
         for turn in 0..READ_TURNS {
-            read(cluster, face, turn).await?;
+            for quarter in 0..2 {
+                read(cluster, face, turn, quarter).await?;
+            }
         }
     }
     let mut common = None;

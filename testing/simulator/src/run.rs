@@ -19,7 +19,7 @@ use crate::plan::Plan;
 use crate::scenarios::Scenario;
 use crate::usage;
 use crate::world::{Outcome, World};
-use crate::{deletions, readings, spends};
+use crate::{deletions, expiry, readings, spends};
 use headcount_checker::{Consistency, Flags, Item, Page, Read, Shown, What};
 
 /// The longest that a cluster takes to recover once hardship has ended.
@@ -147,11 +147,12 @@ async fn simulate(plan: Plan) -> Outcome {
         futures_util::future::join_all(readers),
         futures_util::future::join_all(hardships),
         // As a branch of its own, it would change the order of polls in every recorded seed.
-        futures_util::future::join4(
+        futures_util::future::join5(
             cluster.watch_losses(),
             deletions::work(&cluster, &plan),
             readings::work(&cluster, &plan),
             spends::work(&cluster, &plan),
+            expiry::work(&cluster, &plan),
         ),
     );
     check_end(&cluster, &plan).await;
@@ -197,6 +198,10 @@ async fn check_end(cluster: &Arc<SimCluster>, plan: &Plan) {
         spends::check_end(cluster, faces).await;
     }
     if plan.has_readings && !world.has_failed() {
+        settle(cluster, async || readings::is_settled(cluster, faces).await).await;
+    }
+    if plan.has_expiry && !world.has_failed() {
+        settle(cluster, async || expiry::finish(cluster).await).await;
         settle(cluster, async || readings::is_settled(cluster, faces).await).await;
     }
 }

@@ -42,6 +42,9 @@ impl Keys {
         );
         for group in store.snapshot()?.items {
             let TenantItems { tenant, hashes } = group?;
+            if tenant.kind() == GroupKind::Horizon {
+                continue;
+            }
             let keys = all.entry(tenant.tenant().as_str().to_owned()).or_default();
             match (tenant.kind(), tenant.quarter()) {
                 (GroupKind::Mark, _) => keys.is_erased = true,

@@ -3,6 +3,7 @@
 //! Invariant: in each meter an id counts with a version that was attempted, and in an exact strong
 //! answer with none that an acknowledged one displaces. Once all are acknowledged, one sum is left.
 
+mod expiry;
 mod hashed;
 
 use std::cmp::Reverse;
@@ -11,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use crate::{Dice, ORIGIN_S, QUARTER_S};
+pub use expiry::{HORIZONS_S, Horizons};
 pub use hashed::{add_digests, entry_digest};
 
 /// The tenant. It has no items.
@@ -71,6 +73,14 @@ impl Version {
         Some(if counts { *value } else { 0 })
     }
 
+    /// An earlier version still displaces others, but adds nothing, expired or not.
+    fn seen_from(&self, from_s: u32) -> &Self {
+        match self {
+            Self::Reading { quarter, .. } if ORIGIN_S + quarter * QUARTER_S < from_s => &Self::Void,
+            _ => self,
+        }
+    }
+
     fn is_in_period(&self) -> bool {
         matches!(self, Self::Reading { quarter, .. } if quarter + 1 < QUARTERS)
     }
@@ -93,6 +103,7 @@ fn draw_dimensions(id: u64, dice: &mut Dice) -> BTreeMap<&'static str, String> {
 /// What clients have sent.
 #[derive(Debug, Default)]
 pub struct Readings {
+    pub horizons: Horizons,
     posts: Vec<Vec<(u64, Version)>>,
     acknowledged: BTreeSet<usize>,
     /// The ids that a list has shown. Any other id may be null: older releases store only hashes.
@@ -105,6 +116,10 @@ pub struct MeterRead {
     pub path: String,
     meter: &'static str,
     kind: ReadKind,
+    /// The start of the period, in Unix seconds.
+    from_s: u32,
+    /// Whether an acknowledged horizon is later than that start.
+    must_be_refused: bool,
     required: BTreeSet<usize>,
     listed: BTreeSet<u64>,
 }
@@ -178,10 +193,16 @@ impl Readings {
 
     /// Call this before a read is sent. Its `turn` is one of [`READ_TURNS`].
     pub fn begin(&self, turn: u64) -> MeterRead {
+        self.begin_at(turn, 0)
+    }
+
+    /// The same for a period that begins with the quarter-hour 0 or 1.
+    pub fn begin_at(&self, turn: u64, quarter: u32) -> MeterRead {
+        let from_s = ORIGIN_S + quarter * QUARTER_S;
         let meter = METERS[(turn % SUM_TURNS) as usize];
         let kind = READ_KINDS[(turn / SUM_TURNS) as usize];
         let to = ORIGIN_S + (QUARTERS - 1) * QUARTER_S;
-        let query = format!("from={ORIGIN_S}&to={to}&consistency=strong");
+        let query = format!("from={from_s}&to={to}&consistency=strong");
         let measured = format!("/items/{METERED}/meters/{meter}?{query}");
         MeterRead {
             path: match kind {
@@ -194,6 +215,8 @@ impl Readings {
             },
             meter,
             kind,
+            from_s,
+            must_be_refused: from_s < self.horizons.acknowledged_s,
             listed: self.listed.clone(),
             required: self.acknowledged.clone(),
         }
@@ -217,7 +240,7 @@ impl Readings {
             let count = last.unwrap_or(versions.len()) + 1;
             let versions = versions
                 .iter()
-                .map(|(version, _)| *version)
+                .map(|(version, _)| version.seen_from(read.from_s))
                 .chain([&Version::Void]);
             (id, versions.take(count).collect())
         });
@@ -241,6 +264,7 @@ impl Readings {
     /// Checks the body of an answer with the status 200.
     pub fn judge(&mut self, read: &MeterRead, answer: &Value) -> Result<(), String> {
         match read.kind {
+            _ if read.must_be_refused => Err(format!("{} has expired: {answer}", read.path)),
             ReadKind::Sum => self.judge_sum(read, answer),
             ReadKind::List => {
                 self.judge_list(read, answer)?;
