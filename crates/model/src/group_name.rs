@@ -123,7 +123,7 @@ impl GroupKind {
     pub fn groups_of(self, tenant: CheckedTenant<'_>) -> [GroupName; 2] {
         [Quarter::FIRST, Quarter::LAST].map(|quarter| match self {
             // No store has this group.
-            Self::Horizon => GroupName::of_horizon(Horizon::NONE),
+            Self::Horizon => GroupName::of_horizon(Horizon::at_ms(u64::MAX)),
             Self::Mark => GroupName::of_mark(tenant),
             Self::Voids => GroupName::of_voids(tenant),
             Self::Sightings => GroupName::of_sightings(tenant, quarter),
