@@ -20,7 +20,7 @@ use crate::node::NodeError;
 use crate::node::system::{new_epoch, system};
 use headcount_counter::{BackupChunks, CopyFiles, CounterError, CounterTask, host_among};
 use headcount_log::Deliveries;
-use headcount_model::{Origin, TenantName};
+use headcount_model::{Horizon, Origin, Partition, TenantItems, TenantName};
 use headcount_runtime::supervisor::{Ended, Supervisor, Task};
 use headcount_store::data_dir::{DataDir, ExpectedOwner, Identity, LOCAL_COUNTER, ReadOnlyDir};
 use headcount_store::disk::{
@@ -269,13 +269,43 @@ pub(crate) fn finish_salvage(
     origin: Option<Origin>,
     options: DiskOptions,
 ) -> Result<Recount, NodeError> {
+    let part = (origin.as_ref()).map_or(place_of(dir), |origin| {
+        (origin.partition, origin.partitioning)
+    });
     if let Some(mut origin) = origin {
         if let Some(restored) = &mut origin.restored {
             restored.epoch = new_epoch()?;
         }
         DataDir::open_existing(dir)?.keep_origin(&origin)?;
     }
-    Ok(recount(&open_reader(&ReadOnlyDir::open(dir)?, options)?)?)
+    let (mut found, horizon) = {
+        let reader = open_reader(&ReadOnlyDir::open(dir)?, options)?;
+        (recount(&reader)?, reader.committed().horizon())
+    };
+    if found.horizon < horizon {
+        restore_horizon_key(dir, horizon, part, options)?;
+        found.horizon = horizon;
+    }
+    Ok(found)
+}
+
+/// Writes the lost key of a horizon that the manifest still has. Without the key, a snapshot would
+/// give a peer the stubs but not the horizon.
+fn restore_horizon_key(
+    dir: &Path,
+    horizon: Horizon,
+    (partition, partitioning): PartitionOf,
+    options: DiskOptions,
+) -> Result<(), StoreError> {
+    let mut keys = TenantItems::horizon(horizon, partitioning);
+    let of_group = partitioning.of_tenant(keys.tenant.as_str());
+    keys.hashes.retain(|hash| of_group.of(hash) == partition);
+    let dir = DataDir::open_existing(dir)?;
+    let shape = shape_of(dir.identity());
+    let mut store = DiskStore::open(dir, shape, options)?;
+    store.insert_all(Partition(0), &[keys], None)?;
+    store.commit()?;
+    store.close()
 }
 
 /// The tenants of a salvaged data directory that have lost readings, each with their number.

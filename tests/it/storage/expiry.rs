@@ -150,6 +150,7 @@ async fn a_salvage_that_loses_the_key_of_the_horizon_still_refuses_old_periods()
         0,
         "Repeat `headcount expire`",
     );
+    tells(dir, "verify --data-dir salvaged", 0, SHOWN);
     let mut salvaged = start(dir, "salvaged");
     assert_expired(&salvaged).await;
     expire(&salvaged, 0, "");
