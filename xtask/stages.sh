@@ -35,7 +35,7 @@ LONGEST='disk::tests::crash::full::a_disk_that disk::run::block::tests::blocks_s
 BROWSER='dashboard:: proxied_names::the_dashboard partitions::the_dashboard moves::operators_see
     status::the_status_names_the_counter_and_the_cause'
 MAIN_BROWSER='dashboard::people_see_and_count dashboard::people_sign_in dashboard::people_go_from_a_number
-    dashboard::people_void_erase dashboard::only_pages'
+    dashboard::people_void_erase dashboard::only_pages dashboard::every_page_follows'
 
 # These compare the simulator's model of RabbitMQ with faulty brokers.
 MODEL='model::a_broker_with_a_fault model::a_queue_without_its_majority'
@@ -48,7 +48,7 @@ FAULTS='faults::killing_each_process faults::a_counter_alone faults::stalled_and
     full_disk::a_counter_with_a_full_disk lagging::a_listing operator::a_counter_that_cannot_read
     events::events_and_readings_survive events::an_upgraded_cluster missed_moves::the_unread_queue
     procedures::a_cluster_is_backed_up forgery::forged_and_recorded the_curls_of_the_readme
-    spends::two_coordinators spends::a_killed_holder'
+    spends::two_coordinators spends::a_killed_holder expiry::an_absent'
 
 # Each repeats a kind of fault that another test brings about, with another layout or in another order.
 VARIANTS='copies::queues_deleted faults::a_broker_of_three faults::with_partitions::killing_each
