@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use headcount_runtime::supervisor::Task;
 use reqwest::Client;
+use serde_json::json;
 
 use crate::cluster::{Cluster, Setup};
 use crate::node::{headcount, items};
@@ -109,6 +110,14 @@ impl Victim {
         };
         if self.task == Task::Signals {
             self.process.signal(Signal::TERM);
+        }
+        // The lock's task sleeps until the first spend.
+        if self.task == Task::SpendLock {
+            let spend = json!({
+                "tenant": "spender", "id": "1", "time": "2025-05-14T09:00:00Z",
+                "values": {"n": 1}, "limits": [{"meter": "n", "max": 1}],
+            });
+            let _ = http.post(format!("{url}/spend")).json(&spend).send().await;
         }
         // A single node uses the counter's thread only for a large batch.
         let body = items("t", 0, if self.command == "serve" { 300 } else { 2 });
