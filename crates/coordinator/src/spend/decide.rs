@@ -80,6 +80,11 @@ impl State {
         }
     }
 
+    /// How many meters of the turn's ids are stored or voided. A later read never finds fewer.
+    pub(super) fn known(&self) -> usize {
+        self.counting.len()
+    }
+
     /// The spend's meters that its id has, each with the version that counts.
     pub(super) fn counting<'s>(
         &'s self,

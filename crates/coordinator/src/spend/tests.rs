@@ -102,6 +102,8 @@ struct Stored {
     is_inexact: bool,
     unreadable: Option<Aggregate>,
     reads: usize,
+    /// Readings that appear after this many reads.
+    late: Option<(usize, Readings)>,
 }
 
 #[derive(Clone, Default)]
@@ -158,6 +160,10 @@ impl Backend for Node {
 
     async fn read(&self, question: MeterQuestion) -> Result<Read<Metered>, ()> {
         let (mut stored, mut value) = (self.store.0.lock(), Metered::default());
+        let reads = stored.reads;
+        if let Some((_, late)) = stored.late.take_if(|(after, _)| *after == reads) {
+            stored.readings.extend(late);
+        }
         stored.reads += 1;
         if let Some(asked) = question.page() {
             if stored.unreadable == Some(asked.aggregate) {
@@ -426,5 +432,32 @@ async fn a_limit_that_cannot_be_read_fails_only_the_spends_that_have_it() {
             (Ok(Verdict::Admitted), Ok(Verdict::Refused))
         );
         assert_eq!(node.stored(), 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reading_that_lands_between_the_reads_of_its_retry_counts_once() {
+    let spend = |id: u64| {
+        let scope = Scope::new("m".into(), LimitMeasure::Sum, [0, 9], BTreeMap::new());
+        Spend::new(
+            tenant(),
+            id.to_string(),
+            seat(id, 9, 0).version,
+            vec![Limit::new(scope, 2.into())],
+        )
+    };
+    let stored = |id| Readings::from([(spend(id).hash, spend(id).version)]);
+    for after in 0..5 {
+        let node = Node::new(1);
+        node.store.0.lock().readings = stored(1);
+        node.store.0.lock().late = Some((after, stored(2)));
+        let decided = join_all([1, 2, 3].map(|id| {
+            node.spends
+                .spend(&node.coordinator, node.clone(), spend(id))
+        }))
+        .await;
+        let is_refused = |decided: &Decided| decided.decision.verdict == Verdict::Refused;
+        let refused = Vec::from_iter(decided.iter().flatten().map(is_refused));
+        assert_eq!(refused, [false, false, true], "after {after} reads");
     }
 }

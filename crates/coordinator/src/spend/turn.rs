@@ -10,13 +10,15 @@ use super::limit::{Scope, Spend};
 use super::reads::{self, TotalsRead};
 use crate::{Read, ReadError, Receipt, WriteError};
 use headcount_model::{
-    GroupName, GroupedItems, MeterQuestion, Metered, TenantItems, TenantName, Token,
+    Decimal, GroupName, GroupedItems, MeterQuestion, Metered, TenantItems, TenantName, Token,
 };
 use headcount_rpc::messages::{LimitMeasure, Verdict};
 
 /// The most reads of totals in a turn of several spends. Reads run one after the other, so that an
 /// expensive tenant holds only one of the permits that it shares with other tenants.
 const READS_MAX: usize = 16;
+/// How often a turn reads its totals. One attempt suffices for new ids, and two for repeats.
+const READ_ATTEMPTS_MAX: usize = 5;
 /// The most memory for the scopes of a turn of several spends. It also bounds the time of planning.
 const SCOPES_BYTES_MAX: usize = 512 << 10;
 
@@ -138,13 +140,35 @@ async fn read_exactly<B: Backend>(
         .ok_or(SpendError::Inexact)
 }
 
-/// Reads the ids before the totals, so that the totals include the reading of every repeat.
+/// Reads totals that include the reading of every repeat, and of no other spend. A former holder's
+/// append, or a plain post, may store a spend's id between two reads.
 pub(super) async fn read<B: Backend>(
     backend: &B,
     tenant: &TenantName,
     spends: &[&Spend],
-    reads: Vec<TotalsRead>,
+    mut reads: Vec<TotalsRead>,
 ) -> Result<(State, Unreadable<B::Error>), SpendError<B::Error>> {
+    let mut known_before = 0;
+    for _ in 0..READ_ATTEMPTS_MAX {
+        let (totals, mut unreadable) = read_totals(backend, tenant, reads).await;
+        let mut state = read_ids(backend, tenant, spends).await?;
+        if state.known() == known_before {
+            state.totals = totals;
+            if !unreadable.0.is_empty() {
+                unreadable.take_dependents(&mut state, spends);
+            }
+            return Ok((state, unreadable));
+        }
+        (known_before, reads) = (state.known(), reads::plan(&scopes_of(spends)));
+    }
+    Err(SpendError::Inexact)
+}
+
+async fn read_ids<B: Backend>(
+    backend: &B,
+    tenant: &TenantName,
+    spends: &[&Spend],
+) -> Result<State, SpendError<B::Error>> {
     let mut state = State::default();
     let mut unread: BTreeSet<_> = spends.iter().map(|spend| spend.hash).collect();
     // An answer omits ids when it grows too large, but never its first id.
@@ -162,25 +186,28 @@ pub(super) async fn read<B: Backend>(
             }
         }
     }
-    let mut unreadable = Unreadable(BTreeMap::new());
+    Ok(state)
+}
+
+async fn read_totals<B: Backend>(
+    backend: &B,
+    tenant: &TenantName,
+    reads: Vec<TotalsRead>,
+) -> (BTreeMap<Scope, Decimal>, Unreadable<B::Error>) {
+    let (mut totals, mut unreadable) = (BTreeMap::new(), Unreadable(BTreeMap::new()));
     for read in reads {
         let found = match read.page(tenant) {
             Some(asked) => read_exactly(backend, asked.into()).await,
             None => Err(SpendError::Inexact),
         };
         match found {
-            Ok(found) => state
-                .totals
-                .extend(read.totals(found.page.tenants.get(tenant))),
+            Ok(found) => totals.extend(read.totals(found.page.tenants.get(tenant))),
             Err(error) => unreadable
                 .0
                 .extend(read.into_scopes().map(|scope| (scope, error.clone()))),
         }
     }
-    if !unreadable.0.is_empty() {
-        unreadable.take_dependents(&mut state, spends);
-    }
-    Ok((state, unreadable))
+    (totals, unreadable)
 }
 
 /// Decides `spends` in order. Also returns what to append: the admitted readings, and the stored
