@@ -92,7 +92,8 @@ def plain(value):
 def test_what_is_posted_is_read(session):
     _, responses, answers = session
     posts = [answer for response, answer in zip(responses, answers) if response.request.content]
-    assert [post.get("accepted") for post in posts] == [1, 3, 1, 3, 1, 2, 1, 1, None], posts
+    assert [post.get("accepted") for post in posts] == [1, 3, 1, 3, 1, 2, None, 1, 1, None], posts
+    assert posts[6]["limits"] == [{"total": "2", "remaining": "3", "exceeded": False}]
     count, usage, cost, tokens, most, large, _, counts, _ = answers[len(posts) :][: len(READS)]
     assert (count["count"], usage["total"]) == (6, 3)
     assert (cost["total"], tokens["total"], large["total"]) == ("3.5125", "820", str(2**53 + 1))
