@@ -275,7 +275,8 @@ fn build(workspace: &Workspace, options: &Options, runs: &[Run<'_>]) -> Result<T
     let target = workspace.target.join("bench");
     let has_package = runs.iter().any(|run| run.contender == "package");
     if !options.no_build {
-        workspace.build("release", ["--bin", "headcount"])?;
+        // The default members would add the features of tests, such as Tokio's `test-util`.
+        workspace.build("release", ["--package", "headcount"])?;
         let mut cargo = Command::new("cargo");
         cargo.args(["build", "--locked", "--release"]);
         cargo.arg("--manifest-path=benchmarks/compare/Cargo.toml");
