@@ -51,15 +51,22 @@ def columns(events: Events) -> list[Numbers]:
 
 
 def bodies(events: Events) -> Iterator[bytes]:
-    """NDJSON. Its lines have one length, so that NumPy can write them."""
-    line, every = np.frombuffer(LINE.encode(), dtype=np.uint8), columns(events)[1:]
-    random, hex_digits = np.random.default_rng(int(events.ids[0]) + 1), np.frombuffer(b"0123456789abcdef", np.uint8)
+    return ndjson(LINE, columns(events)[1:], seed=int(events.ids[0]) + 1)
+
+
+def ndjson(pattern: str, every: list[Numbers], seed: int) -> Iterator[bytes]:
+    """Bodies whose lines have one length, so that NumPy can write them.
+
+    Each run of `#` in the pattern takes the next column of `every`, and each `x` a random hex digit.
+    """
+    line = np.frombuffer(pattern.encode(), dtype=np.uint8)
+    random, hex_digits = np.random.default_rng(seed), np.frombuffer(b"0123456789abcdef", np.uint8)
     places = np.flatnonzero(line == ord("#"))
     fields = np.split(places, np.flatnonzero(np.diff(places) > 1) + 1)
-    for first in range(0, len(events.ids), 10 * BODY_READINGS):
+    for first in range(0, len(every[0]), 10 * BODY_READINGS):
         part = slice(first, first + 10 * BODY_READINGS)
-        lines = np.tile(line, (len(events.ids[part]), 1))
-        lines[:, line == ord("x")] = random.choice(hex_digits, size=(len(lines), 32))
+        lines = np.tile(line, (len(every[0][part]), 1))
+        lines[:, line == ord("x")] = random.choice(hex_digits, size=(len(lines), pattern.count("x")))
         for numbers, field in zip(every, fields, strict=True):
             for digit, place in enumerate(field[::-1]):
                 lines[:, place] = ord("0") + numbers[part] // 10**digit % 10
@@ -261,39 +268,57 @@ FROM_NDJSON = (
 )
 
 
-def clickhouse(options: argparse.Namespace) -> Figures:
-    """It reads the same bodies from files, over as many connections, and syncs each insert."""
-    # Imported by name, because the package declares types but has none for this class.
-    sessions = [importlib.import_module("chdb.session").Session("data") for _ in range(CONNECTIONS)]
-    sessions[0].query(
-        "create table readings (id String, tenant UInt32, time UInt32, input_tokens Int64, cost Decimal64(4), "
-        "model LowCardinality(String), region LowCardinality(String), user_id String) engine ReplacingMergeTree "
-        f"partition by intDiv(time - {START}, {MONTH}) order by (tenant, time, id) settings fsync_after_insert = 1"
-    )
+def body_files(contents: Iterator[bytes]) -> list[Path]:
+    files: list[Path] = []
+    for body in contents:
+        files.append(Path(f"body-{len(files)}.ndjson"))
+        files[-1].write_bytes(body)
+    return files
 
-    def insert(files: list[Path], connection: int) -> None:
-        for file in files[connection::CONNECTIONS]:
-            sessions[connection].query(f"insert into readings {FROM_NDJSON.format(file)}")
 
-    def insert_all(files: list[Path]) -> None:
+class ClickHouse:
+    """A table `readings`. It reads Headcount's bodies from files, over as many connections, and syncs each insert."""
+
+    def __init__(self, more_columns: str) -> None:
+        # Imported by name, because the package declares types but has none for this class.
+        self.sessions = [importlib.import_module("chdb.session").Session("data") for _ in range(CONNECTIONS)]
+        self.run(
+            f"create table readings (id String, tenant UInt32, time UInt32, {more_columns}) engine ReplacingMergeTree "
+            f"partition by intDiv(time - {START}, {MONTH}) order by (tenant, time, id) settings fsync_after_insert = 1"
+        )
+
+    def run(self, statement: str) -> str:
+        return str(self.sessions[0].query(statement, "CSV"))
+
+    def insert(self, select: str, files: list[Path]) -> None:
+        """`select` has `{}` in place of a file's name."""
+
+        def insert_share(connection: int) -> None:
+            for file in files[connection::CONNECTIONS]:
+                self.sessions[connection].query(f"insert into readings {select.format(file)}")
+
         with ThreadPoolExecutor(CONNECTIONS) as pool:
-            list(pool.map(partial(insert, files), range(CONNECTIONS)))
+            list(pool.map(insert_share, range(CONNECTIONS)))
 
-    def run(statement: str) -> str:
-        return str(sessions[0].query(statement, "CSV"))
+    def settle(self) -> None:
+        """Waits until its merges have ended."""
+        while int(self.run("select count() from system.merges")):
+            time.sleep(1)
 
+
+def clickhouse(options: argparse.Namespace) -> Figures:
+    database = ClickHouse(
+        "input_tokens Int64, cost Decimal64(4), model LowCardinality(String), region LowCardinality(String), "
+        "user_id String"
+    )
     took, count = 0.0, options.months * options.events
     for month in range(options.months):
-        files: list[Path] = []
-        for body in bodies(draw(month, options.events, options.tenants)):
-            files.append(Path(f"body-{len(files)}.ndjson"))
-            files[-1].write_bytes(body)
-        took += seconds(partial(insert_all, files))
-    while int(run("select count() from system.merges")):
-        time.sleep(1)
-    disk = int(run("select sum(bytes_on_disk) from system.parts where active and table = 'readings'"))
+        files = body_files(bodies(draw(month, options.events, options.tenants)))
+        took += seconds(partial(database.insert, FROM_NDJSON, files))
+    database.settle()
+    disk = int(database.run("select sum(bytes_on_disk) from system.parts where active and table = 'readings'"))
     figures = {"items_per_s": count / took, "disk_bytes_per_reading": disk / count}
-    return figures | in_sql(run, "readings final", f"intDiv(time, {DAY})", options)
+    return figures | in_sql(database.run, "readings final", f"intDiv(time, {DAY})", options)
 
 
 def postgres_programs() -> Path:

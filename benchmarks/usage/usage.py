@@ -134,7 +134,7 @@ class Headcount:
     def __init__(self, port: int, pid: int) -> None:
         self.port, self.proc = port, Path(f"/proc/{pid}")
 
-    def request(self, method: str, path: str, bodies: list[bytes]) -> Any:
+    def send(self, method: str, path: str, bodies: list[bytes]) -> bytes:
         """Sends each body over one connection, and returns the last answer."""
         answer = b""
         with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.port)) as connection:
@@ -143,7 +143,10 @@ class Headcount:
                 response = connection.getresponse()
                 answer = response.read()
                 expect(answer[:300].decode(), response.status, 200)
-        return json.loads(answer or "null")
+        return answer
+
+    def request(self, method: str, path: str, bodies: list[bytes]) -> Any:
+        return json.loads(self.send(method, path, bodies) or "null")
 
     def read(self, path: str) -> Any:
         answer = self.request("GET", path, [b""])
