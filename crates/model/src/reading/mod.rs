@@ -266,21 +266,29 @@ impl Version {
     /// Keeps only the meters that satisfy `is_kept`; `None` if no meter does.
     #[must_use]
     pub fn only_in(&self, is_kept: impl Fn(&str) -> bool) -> Option<Self> {
-        self.meters().any(&is_kept).then_some(())?;
-        if self.meters().all(&is_kept) {
+        let (meters, rest) = split_at(&self.0, b'/')?;
+        let kept: SmallVec<[bool; VALUES_MAX]> = names_in(meters).map(is_kept).collect();
+        kept.contains(&true).then_some(())?;
+        if !kept.contains(&false) {
             return Some(self.clone());
         }
-        let (parts, mut text) = (self.parts(), String::with_capacity(self.0.len()));
-        push_names(&mut text, self.meters().filter(|meter| is_kept(meter)));
-        text.extend([parts.names, "/", parts.texts]);
-        let kept = parts.values().filter(|(meter, _)| is_kept(meter));
-        let values = kept.map(|(_, value)| value);
-        Some(Self::with_numbers(
-            text,
-            parts.revision,
-            parts.time_ms,
-            values,
-        ))
+        // The text is canonical, so the numbers are copied without parsing them.
+        let from_end = rest.bytes().enumerate().rev();
+        let (comma, _) = from_end
+            .filter(|&(_, byte)| byte == b',')
+            .nth(kept.len() - 1)?;
+        let select = |list| {
+            let each = names_in(list).zip(&kept);
+            each.filter_map(|(text, is_kept)| is_kept.then_some(text))
+        };
+        let mut text = String::with_capacity(self.0.len());
+        push_names(&mut text, select(meters));
+        text.push_str(&rest[..comma]);
+        for value in select(&rest[comma + 1..]) {
+            text.push(',');
+            text.push_str(value);
+        }
+        Some(Self(text.into()))
     }
 
     /// Parses the output of [`Self::as_str`]; `None` for any other text.
@@ -343,7 +351,10 @@ fn sort_by_name<T>(named: &mut [(impl AsRef<str>, T)]) -> Result<(), ReadingErro
 
 fn push_names<'n>(text: &mut String, names: impl Iterator<Item = &'n str>) {
     for (at, name) in names.enumerate() {
-        text.extend([if at > 0 { "," } else { "" }, name]);
+        if at > 0 {
+            text.push(',');
+        }
+        text.push_str(name);
     }
     text.push('/');
 }
@@ -529,6 +540,25 @@ pub(crate) mod tests {
             version((9, 10), &[("b", 0)], &[]),
         ];
         assert!(ascending.is_sorted_by(|one, next| one < next));
+    }
+
+    #[test]
+    fn any_subset_of_meters_keeps_its_values_and_all_dimensions() {
+        let with = |meters: &str| {
+            let mut values = vec![("a", -1), ("b", 20), ("c", 0)];
+            values.retain(|(meter, _)| meters.contains(meter));
+            version((3, 7), &values, &[("d", ",/é"), ("e", "1,2")])
+        };
+        for meters in ["a", "b", "c", "ab", "ac", "bc", "abc"] {
+            let is_kept = |meter: &str| meters.contains(meter);
+            assert_eq!(with("abc").only_in(is_kept), Some(with(meters)));
+            assert_eq!(
+                with("abc").stub().only_in(is_kept),
+                Some(with(meters).stub())
+            );
+        }
+        assert_eq!(with("abc").only_in(|_| false), None);
+        assert_eq!(Version::void().only_in(|_| true), None);
     }
 
     #[test]
