@@ -121,6 +121,11 @@ pub trait Combine: Query {
     /// Combines the answers of several counters.
     fn combine(&self, selection: &Selection<Self::Value>) -> Self::Output;
 
+    /// Like [`Self::combine`], but may move a large answer instead of cloning the answer.
+    fn combine_owned(&self, selection: Selection<Self::Value>) -> Self::Output {
+        self.combine(&selection)
+    }
+
     /// Whether the answers show that the queried id is voided.
     fn is_voided(&self, _: &Selection<Self::Value>) -> bool {
         false
@@ -183,6 +188,13 @@ impl Combine for MeterQuery {
         Metered {
             horizon: horizons.max().unwrap_or_default(),
             ..fullest.cloned().unwrap_or_default()
+        }
+    }
+
+    fn combine_owned(&self, mut selection: Selection<Metered>) -> Metered {
+        match &mut selection.answers[..] {
+            [only] => std::mem::take(&mut only.value),
+            _ => self.combine(&selection),
         }
     }
 }

@@ -241,12 +241,12 @@ impl Reader {
         if !exact && options.consistency == Consistency::Strong {
             return Err(ReadError::NotCovered);
         }
-        let value = query.combine(&selection);
+        let voided = query.is_voided(&selection);
         Ok(Read {
-            value,
+            value: query.combine_owned(selection),
             exact,
             missing: Vec::new(),
-            voided: query.is_voided(&selection),
+            voided,
         })
     }
 }
