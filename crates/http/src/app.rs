@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use serde::Serialize;
 
 use crate::backup::Backups;
@@ -205,8 +206,12 @@ impl App {
         grant: &Grant,
         value: &impl Serialize,
     ) -> Result<Whole, Problem> {
-        let answer = self.bodies.hold(grant.client(), to_json(value))?;
-        Ok(whole(answer))
+        self.large_json(grant, to_json(value))
+    }
+
+    /// Like [`Self::large_answer`], for a value that is serialized already.
+    pub(crate) fn large_json(&self, grant: &Grant, json: Bytes) -> Result<Whole, Problem> {
+        self.bodies.hold(grant.client(), json).map(whole)
     }
 
     /// Adds the endpoint from which operators get backups.

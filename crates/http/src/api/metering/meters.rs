@@ -13,6 +13,7 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::fold::{TopGroups, TopTenants};
 use super::meter_reads::{MeterReads, ReservedRead};
+use super::rows::{TenantRows, with_rows};
 use crate::api::ids::tenants::spans;
 use crate::api::ids::usage::{PeriodParams, SinceParam, schedule_at};
 use crate::api::openapi_types::{
@@ -33,7 +34,7 @@ use headcount_calendar::{Resolution, Schedule};
 use headcount_coordinator::{Read, ReadOptions};
 use headcount_model::{
     Cell, Decimal, MeterQuestion, PageEnd, PageOf, Partition, TENANT_CHARS_MAX, TenantCells,
-    TenantName, TenantSpan,
+    TenantSpan,
 };
 
 /// How long an invoice run looks for a tenant that has reached `at_least`, before it answers with
@@ -255,22 +256,6 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// A tenant of an invoice run, without groups.
-    fn tenant(&'a self, tenant: &'a TenantName, cells: &[Cell]) -> TenantMeter<'a> {
-        let continued = (self.asked.after.as_ref()).is_some_and(|end| end.tenant == *tenant);
-        let measured = (!continued).then(|| self.measured(cells));
-        let (total, buckets) = measured
-            .map(|measured| (measured.total, measured.buckets))
-            .unzip();
-        TenantMeter {
-            tenant: tenant.as_str(),
-            continued,
-            total,
-            buckets,
-            groups: None,
-        }
-    }
-
     pub(super) fn measured(&'a self, cells: &[Cell]) -> Measured<'a> {
         let aggregate = self.asked.aggregate;
         let each = self.boundaries.array_windows().enumerate();
@@ -410,29 +395,32 @@ pub(crate) async fn get_meter_run(
         grant: &grant,
     };
     let writer = Writer::new(&asked, &schedule);
+    let rows = TenantRows::new(&asked, &writer.boundaries);
     if let Some(top) = meter_query::top(&params, &asked, Ranked::Tenants)? {
         let ranking = TopTenants::new(&asked, top, least);
         let folded = reads.fold(&asked, ranking, options).await?;
-        let rows = folded.read.value.iter();
-        let tenants = rows.map(|(tenant, cells)| writer.tenant(tenant, cells));
         let answer = MeterRun {
-            tenants: tenants.collect(),
+            tenants: Vec::new(),
             frame: writer.frame(&folded.read, None, &folded.unknown),
         };
-        return app.large_answer(&grant, &answer);
+        let ranked = &folded.read.value;
+        let json = with_rows(&answer, "tenants", ranked, |json, (name, cells)| {
+            rows.write(json, name, cells, None);
+        });
+        return app.large_json(&grant, json);
     }
     let ReservedRead { read, .. } = &read_run(reads, &asked, least, options.clone()).await?;
     let unknown = reads.unknown_names(&asked, read, options).await;
     let page = &read.value.page;
-    let tenants = page.tenants.iter().map(|(tenant, cells)| TenantMeter {
-        groups: writer.groups(Some(cells)),
-        ..writer.tenant(tenant, &cells.buckets)
-    });
     let answer = MeterRun {
-        tenants: tenants.collect(),
+        tenants: Vec::new(),
         frame: writer.frame(read, page.end.as_ref(), &unknown),
     };
-    app.large_answer(&grant, &answer)
+    let json = with_rows(&answer, "tenants", &page.tenants, |json, (name, cells)| {
+        let groups = (!asked.by.is_empty()).then_some(&*cells.groups);
+        rows.write(json, name, &cells.buckets, groups);
+    });
+    app.large_json(&grant, json)
 }
 
 /// Reads a page of the tenants whose total has reached `least`, skipping pages without a match.
@@ -545,4 +533,55 @@ pub(crate) async fn get_all_meters(
         exact: read.exact,
     };
     app.large_answer(&grant, &answer)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::error::to_json;
+    use headcount_model::{Aggregate, JsonWriter, Period, Quarter, TenantName};
+
+    #[test]
+    fn tenants_are_written_as_their_schema_serializes() {
+        let [first, second] = ["a", "b\""].map(|name| TenantName::new(name).unwrap());
+        let asked = PageOf {
+            tenants: Vec::new(),
+            meter: "m".to_owned(),
+            aggregate: Aggregate::Max,
+            distinct: None,
+            period: Period::new(vec![Quarter::FIRST, Quarter::LAST]).unwrap(),
+            instants_ms: Vec::new(),
+            by: vec!["user".to_owned(), "model\\".to_owned()],
+            filter: Default::default(),
+            after: Some(PageEnd::after(first.clone())),
+            limits: (2, 2),
+        };
+        let rows = TenantRows::new(&asked, &["1", "2", "3"].map(String::from));
+        let total = Decimal::value("-0.25").ok();
+        let cells = vec![None, total.map(|value| (0, value))];
+        let groups = vec![(vec![String::new(), "\n".to_owned()], cells.clone()); 2];
+        let bucket = |from, to, value| MeterBucket { from, to, value };
+        let buckets = || vec![bucket("1", "2", None), bucket("2", "3", total)];
+        let group = |_| MeterGroup {
+            dimensions: [("user", None), ("model\\", Some("\n"))].into(),
+            measured: Measured {
+                total,
+                buckets: buckets(),
+            },
+        };
+        for (tenant, continued) in [(first, true), (second, false)] {
+            for groups in [None, Some(&groups[..0]), Some(&groups[..])] {
+                let expected = TenantMeter {
+                    tenant: tenant.as_str(),
+                    continued,
+                    total: (!continued).then_some(total),
+                    buckets: (!continued).then(buckets),
+                    groups: groups.map(|groups| groups.iter().map(group).collect()),
+                };
+                let mut written = Vec::new();
+                rows.write(&mut JsonWriter::new(&mut written), &tenant, &cells, groups);
+                assert_eq!(to_json(&expected), written);
+            }
+        }
+    }
 }

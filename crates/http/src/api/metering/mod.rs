@@ -10,4 +10,5 @@ pub(crate) mod meters;
 pub(crate) mod reading_list;
 pub(crate) mod reading_lookup;
 pub(crate) mod readings;
+mod rows;
 mod unknown_names;

@@ -3,7 +3,7 @@
 //! Invariant: an entry has the format of a posted reading, and contains only the values that count.
 //! So a list adds up to the meter's sum and count, and posting the list elsewhere reproduces both.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -12,6 +12,7 @@ use serde::{Serialize, Serializer};
 use utoipa::{IntoParams, ToSchema};
 
 use super::meter_reads::{MeterReads, ReservedRead};
+use super::rows::{with_rows, write_entry};
 use crate::api::ids::usage::schedule_from;
 use crate::api::openapi_types::{
     ExpiredPeriod, KeyProblems, ReadParams, ReadProblems, TenantParam,
@@ -25,8 +26,8 @@ use crate::request::params::{LIST_PARAMS, PathParams, QueryParams};
 use crate::response::Whole;
 use headcount_calendar::{Resolution, UtcTime};
 use headcount_model::{
-    ENTRIES_BYTES_MAX, ENTRIES_MAX, Entry, EntryKey, Horizon, ListOf, Order, Partition, Quarter,
-    TenantName, VersionParts,
+    ENTRIES_BYTES_MAX, ENTRIES_MAX, EntryKey, Horizon, ListOf, Order, Partition, Quarter,
+    TenantName,
 };
 
 /// The default number of entries per page.
@@ -83,27 +84,6 @@ pub(super) fn rfc_3339<S: Serializer>(time: &UtcTime, to: S) -> Result<S::Ok, S:
     to.collect_str(time)
 }
 
-fn values<S: Serializer>(parts: &VersionParts<'_>, to: S) -> Result<S::Ok, S::Error> {
-    to.collect_map(parts.value_texts())
-}
-
-fn dimensions<S: Serializer>(parts: &VersionParts<'_>, to: S) -> Result<S::Ok, S::Error> {
-    to.collect_map(parts.dimensions())
-}
-
-fn entries<S: Serializer>(all: &&[Entry], to: S) -> Result<S::Ok, S::Error> {
-    to.collect_seq(all.iter().map(|entry| {
-        let parts = entry.version.parts();
-        ListedReading {
-            id: entry.id.as_deref(),
-            time: UtcTime(parts.time_ms),
-            revision: parts.revision,
-            values: parts,
-            dimensions: parts,
-        }
-    }))
-}
-
 /// An effective version of a reading. If an id's meters were posted in different versions, the id
 /// has one entry per version.
 #[derive(Debug, Serialize, ToSchema)]
@@ -118,13 +98,11 @@ pub(crate) struct ListedReading<'a> {
     /// The reading's revision.
     revision: u64,
     /// By meter, the values that count, as decimal numbers without an exponent.
-    #[serde(serialize_with = "values")]
     #[schema(value_type = BTreeMap<String, String>)]
-    values: VersionParts<'a>,
+    values: BTreeMap<&'a str, &'a str>,
     /// The reading's dimensions.
-    #[serde(serialize_with = "dimensions")]
     #[schema(value_type = BTreeMap<String, String>)]
-    dimensions: VersionParts<'a>,
+    dimensions: BTreeMap<&'a str, &'a str>,
 }
 
 /// A page of a tenant's readings.
@@ -144,9 +122,8 @@ pub(crate) struct ReadingsAnswer<'a> {
     #[schema(required = false, value_type = String, format = DateTime)]
     expired_before: Horizon,
     /// The readings, sorted by time. The order within a millisecond is stable.
-    #[serde(serialize_with = "entries")]
     #[schema(value_type = Vec<ListedReading>)]
-    readings: &'a [Entry],
+    readings: Vec<ListedReading<'a>>,
     /// Pass this value as `cursor` to get the next page. Absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
@@ -249,11 +226,52 @@ pub(crate) async fn get_readings(
         tenant: &name,
         erased: page.is_blank() && app.is_erased(&name).await,
         expired_before,
-        readings: &page.entries,
+        readings: Vec::new(),
         next_cursor: page.end.as_ref().map(|end| end.cursor(asked.order)),
         exact: read.exact,
         missing_partitions: read.missing.iter().copied().collect(),
         warnings: Vec::from_iter(warning),
     };
-    app.large_answer(&grant, &answer)
+    let json = with_rows(&answer, "readings", &page.entries, write_entry);
+    app.large_json(&grant, json)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::error::to_json;
+    use headcount_model::{Entry, ItemHash, Version};
+
+    #[test]
+    fn entries_are_written_as_their_schema_serializes() {
+        let characters: String = ('\u{1}'..='é').collect();
+        let dimensions = [("d\\", &*characters), ("e", "plain")];
+        let mut values = [("a\"", (-1).into()), ("b", 2.into())];
+        let version = Version::new((3, 1_007), &mut values, &mut dimensions.to_vec()).unwrap();
+        let ids = [None, Some("x"), Some("\0"), Some(&*characters)];
+        let entries = ids.map(|id| Entry {
+            hash: ItemHash::of_id("x"),
+            id: id.map(Box::from),
+            version: version.clone(),
+        });
+        let mut answer = ReadingsAnswer {
+            tenant: r#""readings":[]"#,
+            erased: false,
+            expired_before: Horizon::NONE,
+            readings: Vec::new(),
+            next_cursor: None,
+            exact: true,
+            missing_partitions: BTreeSet::new(),
+            warnings: vec!["late"],
+        };
+        let written = with_rows(&answer, "readings", &entries, write_entry);
+        answer.readings.extend(ids.map(|id| ListedReading {
+            id,
+            time: UtcTime(1_007),
+            revision: 3,
+            values: [("a\"", "-1"), ("b", "2")].into(),
+            dimensions: dimensions.into(),
+        }));
+        assert_eq!(written, to_json(&answer));
+    }
 }

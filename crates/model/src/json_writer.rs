@@ -1,0 +1,125 @@
+//! Writes the rows of large JSON texts: lists of readings, invoice runs, and the books.
+//!
+//! Invariant: strings are escaped exactly as by `serde_json`. Unlike a derived `Serialize`, a
+//! caller writes fixed keys and numbers without a scan for escapes.
+
+use std::fmt::{self, Write};
+
+use crate::{Decimal, VersionParts};
+
+/// Appends JSON to a buffer.
+#[derive(Debug)]
+pub struct JsonWriter<'b>(&'b mut Vec<u8>);
+
+#[inline]
+fn needs_escape(byte: u8) -> bool {
+    (byte < b' ') | (byte == b'"') | (byte == b'\\')
+}
+
+impl<'b> JsonWriter<'b> {
+    /// Makes a writer that appends to `buffer`.
+    #[inline]
+    pub fn new(buffer: &'b mut Vec<u8>) -> Self {
+        Self(buffer)
+    }
+
+    /// Appends text that is JSON already.
+    #[inline]
+    pub fn raw(&mut self, json: &str) -> &mut Self {
+        self.0.extend_from_slice(json.as_bytes());
+        self
+    }
+
+    /// Appends a string, quoted and escaped.
+    pub fn string(&mut self, text: &str) -> &mut Self {
+        self.raw("\"");
+        // Without an early exit, the compiler checks many bytes at once.
+        if text
+            .bytes()
+            .fold(false, |any, byte| any | needs_escape(byte))
+        {
+            text.bytes().for_each(|byte| self.escape(byte));
+        } else {
+            self.raw(text);
+        }
+        self.raw("\"")
+    }
+
+    fn escape(&mut self, byte: u8) {
+        match byte {
+            b'"' | b'\\' => self.0.extend([b'\\', byte]),
+            0x08 => self.0.extend(br"\b"),
+            0x0c => self.0.extend(br"\f"),
+            b'\n' => self.0.extend(br"\n"),
+            b'\r' => self.0.extend(br"\r"),
+            b'\t' => self.0.extend(br"\t"),
+            b' '.. => self.0.push(byte),
+            _ => _ = write!(self, "\\u{byte:04x}"),
+        }
+    }
+
+    /// Appends a string, or null.
+    #[inline]
+    pub fn string_or_null(&mut self, text: Option<&str>) -> &mut Self {
+        match text {
+            Some(text) => self.string(text),
+            None => self.raw("null"),
+        }
+    }
+
+    /// Appends an amount as a string, or null.
+    pub fn amount(&mut self, amount: Option<Decimal>) -> &mut Self {
+        let Some(amount) = amount else {
+            return self.raw("null");
+        };
+        let _ = amount.write_to(self.raw("\""));
+        self.raw("\"")
+    }
+
+    /// Calls `write` for each item, with commas in between.
+    #[inline]
+    pub fn each<T>(
+        &mut self,
+        items: impl IntoIterator<Item = T>,
+        mut write: impl FnMut(&mut Self, T),
+    ) -> &mut Self {
+        for (index, item) in items.into_iter().enumerate() {
+            if index > 0 {
+                self.raw(",");
+            }
+            write(self, item);
+        }
+        self
+    }
+
+    /// Appends the fields of a listed reading, without braces. `time` must need no escapes.
+    pub fn reading(
+        &mut self,
+        id: Option<&str>,
+        time: &dyn fmt::Display,
+        parts: &VersionParts<'_>,
+    ) -> &mut Self {
+        self.raw(r#""id":"#).string_or_null(id).raw(r#","time":""#);
+        let _ = write!(self, "{time}");
+        self.raw(r#"","revision":"#)
+            .raw(itoa::Buffer::new().format(parts.revision))
+            .raw(r#","values":{"#)
+            .each(parts.value_texts(), Self::member)
+            .raw(r#"},"dimensions":{"#)
+            .each(parts.dimensions(), Self::member)
+            .raw("}")
+    }
+
+    fn member(&mut self, (name, text): (&str, &str)) {
+        self.string(name).raw(":").string(text);
+    }
+}
+
+impl Write for JsonWriter<'_> {
+    /// Like [`Self::raw`]; never fails.
+    #[inline]
+    fn write_str(&mut self, json: &str) -> fmt::Result {
+        self.raw(json);
+        Ok(())
+    }
+}
