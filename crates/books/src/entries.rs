@@ -12,7 +12,7 @@
 //! | rest | the tenant |
 
 use std::borrow::Cow;
-use std::fmt;
+use std::fmt::{self, Write as _};
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
@@ -21,10 +21,12 @@ use std::path::Path;
 use flate2::read::GzDecoder;
 use flate2::{Compression, GzBuilder};
 use headcount_calendar::{Numbers, UtcTime, parse_instant_ms};
-use headcount_model::{Decimal, Version};
+use headcount_model::{Decimal, JsonWriter, Version};
 use serde::de::{MapAccess, Visitor};
-use serde::{Deserialize, Deserializer, Serializer};
+use serde::{Deserialize, Deserializer};
 use smallvec::SmallVec;
+
+use crate::scan::plain_line;
 
 /// The uncompressed size at which a block is full.
 pub(crate) const BLOCK_BYTES: usize = 1 << 20;
@@ -102,6 +104,11 @@ pub(crate) fn time_ms(text: &str) -> Result<u64, String> {
 impl Line {
     pub(crate) fn decode(json: &[u8]) -> Result<Self, String> {
         let json = str::from_utf8(json).map_err(|error| error.to_string())?;
+        plain_line(json).map_or_else(|| Self::deserialize(json), Ok)
+    }
+
+    /// Like [`Self::decode`], without the fast path.
+    pub(crate) fn deserialize(json: &str) -> Result<Self, String> {
         let mut line: Decoded<'_> =
             serde_json::from_str(json).map_err(|error| error.to_string())?;
         let values = line.values.0.iter().map(|(meter, text)| {
@@ -121,36 +128,21 @@ impl Line {
     }
 
     pub(crate) fn encode(&self, tenant: &str, lines: &mut Vec<u8>) {
-        // Writing strings to memory can't fail.
-        let _ = self.write(tenant, lines);
-    }
-
-    /// Writes the fixed keys directly: a derived `Serialize` would scan each for escapes.
-    fn write(&self, tenant: &str, out: &mut Vec<u8>) -> io::Result<()> {
-        let parts = self.version.parts();
-        let time = UtcTime(parts.time_ms);
-        out.extend(br#"{"tenant":"#);
-        serde_json::to_writer(&mut *out, tenant)?;
-        out.extend(br#","id":"#);
-        serde_json::to_writer(&mut *out, &self.id)?;
-        write!(
-            out,
-            r#","time":"{time}","revision":{},"values":"#,
-            parts.revision
-        )?;
-        serde_json::Serializer::new(&mut *out).collect_map(parts.value_texts())?;
-        out.extend(br#","dimensions":"#);
-        serde_json::Serializer::new(&mut *out).collect_map(parts.dimensions())?;
-        if self.sign != 0 {
-            write!(out, r#","sign":{}"#, self.sign)?;
+        let (mut json, parts) = (JsonWriter::new(lines), self.version.parts());
+        json.raw(r#"{"tenant":"#).string(tenant).raw(",");
+        json.reading(self.id.as_deref(), &UtcTime(parts.time_ms), &parts);
+        match self.sign {
+            0 => {}
+            1 => _ = json.raw(r#","sign":1"#),
+            sign => _ = write!(json, r#","sign":{sign}"#),
         }
         if self.voided {
-            out.extend(br#","voided":true"#);
+            json.raw(r#","voided":true"#);
         }
         if self.missing {
-            out.extend(br#","missing":true"#);
+            json.raw(r#","missing":true"#);
         }
-        out.write_all(b"}\n")
+        json.raw("}\n");
     }
 }
 

@@ -25,6 +25,7 @@ mod neighbours;
 mod omissions;
 mod periods;
 mod plan;
+mod scan;
 mod search;
 mod service;
 mod sort;
@@ -48,6 +49,8 @@ pub fn fuzz(bytes: &[u8]) {
         assert_eq!(Manifest::decode(&manifest.encode()), Ok(manifest));
     }
     if let Ok(line) = entries::Line::decode(bytes) {
+        let slow = entries::Line::deserialize(&String::from_utf8_lossy(bytes));
+        assert_eq!(slow.as_ref(), Ok(&line));
         let mut again = Vec::new();
         line.encode("t", &mut again);
         assert_eq!(entries::Line::decode(&again), Ok(line));
