@@ -2,10 +2,11 @@
 //!
 //! Invariant: the books and the changes add up to the list, with each id once per meter. Memory
 //! does not grow with the number of entries: one external sort matches them by id, and a second
-//! matches entries without ids by content.
+//! matches entries without ids by content. The first sort is skipped while no id is billed or
+//! listed twice, as is usual for a new period.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::iter::Peekable;
@@ -15,6 +16,9 @@ use headcount_model::{Version, VersionParts};
 
 use crate::entries::Line;
 use crate::sort::Sorter;
+
+/// The memory of an id's hash in a set that has just grown.
+const SEEN_ID_BYTES: usize = 20;
 
 /// Where an entry comes from: the service's list, or a line of the books.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -232,6 +236,9 @@ pub(crate) struct Diff<'a> {
     by_content: Sorter<'a>,
     hasher: RandomState,
     sequence: u64,
+    /// The hashes of the ids that have bypassed `by_id`; `None` once that sort is needed.
+    new_ids: Option<HashSet<u64>>,
+    new_ids_max: usize,
 }
 
 impl<'a> Diff<'a> {
@@ -242,6 +249,8 @@ impl<'a> Diff<'a> {
             by_content: Sorter::new(scratch, bytes_max),
             hasher: RandomState::new(),
             sequence: 0,
+            new_ids: Some(HashSet::new()),
+            new_ids_max: bytes_max / SEEN_ID_BYTES,
         }
     }
 
@@ -255,6 +264,33 @@ impl<'a> Diff<'a> {
             };
             return Change::push(&mut self.by_content, "", version, effect);
         };
+        if let Some(new_ids) = &mut self.new_ids {
+            let may_bypass = origin == Origin::Listed && new_ids.len() < self.new_ids_max;
+            if may_bypass && new_ids.insert(self.hasher.hash_one(id)) {
+                return Change::push(&mut self.by_content, id, version, Effect::NEW);
+            }
+            self.end_bypass()?;
+        }
+        self.push_by_id(id, origin, version)
+    }
+
+    /// Moves the entries that have bypassed `by_id` there. Their ids differ, so any order will do.
+    fn end_bypass(&mut self) -> io::Result<()> {
+        if self.new_ids.take().is_none_or(|ids| ids.is_empty()) {
+            return Ok(());
+        }
+        for sorted in self.by_content.drain()? {
+            let sorted = sorted?;
+            let change = Change::read(&sorted).ok_or_else(unreadable)?;
+            match change.id {
+                Some(id) => self.push_by_id(&id, Origin::Listed, change.version.as_str())?,
+                None => self.by_content.push(&[&sorted])?,
+            }
+        }
+        Ok(())
+    }
+
+    fn push_by_id(&mut self, id: &str, origin: Origin, version: &str) -> io::Result<()> {
         self.sequence += 1;
         let [hash, sequence] = [self.hasher.hash_one(id), self.sequence].map(u64::to_be_bytes);
         self.by_id.push(&[
@@ -392,6 +428,7 @@ mod tests {
             )
         };
         assert_eq!(run(200), run(1 << 20), "on disk and in memory");
+        assert_eq!(run(0), run(200), "with and without the bypass");
         run(0)
     }
 
@@ -433,6 +470,22 @@ mod tests {
     fn of_an_id_that_is_listed_twice_the_winner_is_kept() {
         let entries = [(Listed, "x 0 5 a=1 b=2"), (Listed, "x 1 9 a=1")];
         assert_eq!(diff(&entries), ["+1 x 0 5 b=2", "+1 x 1 9 a=1"]);
+    }
+
+    #[test]
+    fn a_repeated_id_is_found_after_any_number_of_new_ids() {
+        for count in 0..15 {
+            let new: Vec<_> = (0..count).map(|at| format!("n{at} 0 {at} a=1")).collect();
+            let mut entries = vec![(Listed, "x 0 5 a=1"), (Listed, "- 0 20 a=1")];
+            entries.extend(new.iter().map(|text| (Listed, text.as_str())));
+            entries.push((Listed, "x 1 30 a=2"));
+            let billed = new
+                .iter()
+                .map(String::as_str)
+                .chain(["- 0 20 a=1", "x 1 30 a=2"]);
+            let expected: Vec<_> = billed.map(|text| format!("+1 {text}")).collect();
+            assert_eq!(diff(&entries), expected);
+        }
     }
 
     #[test]
