@@ -224,6 +224,15 @@ fn wide(range: &Range<u32>) -> Range<usize> {
 }
 
 impl Chunk {
+    pub(crate) fn with_capacity(rows: usize, text_bytes: usize, amount_bytes: usize) -> Self {
+        Self {
+            slots: Vec::with_capacity(rows),
+            texts: String::with_capacity(text_bytes),
+            amounts: Vec::with_capacity(amount_bytes),
+            ..Self::default()
+        }
+    }
+
     #[inline]
     pub(crate) fn len(&self) -> usize {
         self.slots.len()

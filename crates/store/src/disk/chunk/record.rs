@@ -132,6 +132,18 @@ impl Change {
         new
     }
 
+    /// The change as a first version, if it is one.
+    pub(crate) fn as_first(&self) -> Option<FirstVersion> {
+        let is_first =
+            self.before.versions.is_empty() && self.after.versions.unordered().count() == 1;
+        let version = self.after.unexpired(self.horizon).filter(|_| is_first)?;
+        Some(FirstVersion {
+            hash: self.hash,
+            group: GroupName::of_reading(self.tenant.tenant(), version, self.after.id.as_deref()),
+            has_id: self.after.id.is_some(),
+        })
+    }
+
     /// The id text to store with the new versions.
     pub(crate) fn id(&self) -> &str {
         self.after
@@ -163,8 +175,8 @@ impl Change {
 
 /// The first version of a new id, as it was posted and not expired. Nearly every change is one, and
 /// this form needs no allocation.
+#[derive(Clone)]
 pub(crate) struct FirstVersion {
-    pub(crate) tenant: TenantName,
     pub(crate) hash: ItemHash,
     pub(crate) group: GroupName,
     /// Whether the group has the text of the id.
@@ -182,7 +194,7 @@ impl FirstVersion {
 
 /// A change that waits for its commit.
 pub(crate) enum StagedChange {
-    First(FirstVersion),
+    First(TenantName, FirstVersion),
     Other(Box<Change>),
 }
 
@@ -190,7 +202,7 @@ impl StagedChange {
     #[inline]
     pub(crate) fn id(&self) -> (&TenantName, ItemHash) {
         match self {
-            Self::First(first) => (&first.tenant, first.hash),
+            Self::First(tenant, first) => (tenant, first.hash),
             Self::Other(change) => (&change.tenant, change.hash),
         }
     }
@@ -202,12 +214,12 @@ impl StagedChange {
                 change.horizon = horizon;
                 edit(&mut change.after);
             }
-            Self::First(first) => {
+            Self::First(tenant, first) => {
                 let ((version, id), mut after) = (first.texts(), Record::default());
                 after.add(&Version::trusted(version), id);
                 edit(&mut after);
                 *self = Self::Other(Box::new(Change {
-                    tenant: first.tenant.clone(),
+                    tenant: tenant.clone(),
                     hash: first.hash,
                     before: Record::default(),
                     after,

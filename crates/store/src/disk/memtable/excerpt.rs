@@ -4,15 +4,18 @@
 //! Invariant: an excerpt shows nothing of a later commit. Chunks are shared, and a tenant's last
 //! chunk is copied on write.
 
+use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
+use super::few::FewReadings;
 use crate::disk::chunk::summary::Summary;
 use crate::disk::chunk::{Chunk, ChunkRow, Kind, meters_of};
 use crate::disk::run::row_merge::RowBuffer;
 use crate::disk::run::section::{Section, shape_key};
 use crate::util::bytes::put_signed;
+use crate::util::search::partition_point_near;
 use headcount_model::{TenantName, names_in};
 
 /// The rows of a full chunk.
@@ -23,7 +26,12 @@ const OVERHEAD_BYTES: usize = 224;
 const SHAPE_ROW_BYTES: usize = 64;
 
 /// A rough upper bound on the size of a row or key in a run, excluding texts and amounts.
-const ROW_BYTES: usize = 32;
+pub(super) const ROW_BYTES: usize = 32;
+
+/// The bytes that a tenant's shape adds to a flush.
+pub(super) fn shape_rows_bytes(shape: &str) -> usize {
+    meters_of(shape).count() * (SHAPE_ROW_BYTES + shape.len())
+}
 
 /// A chunk of lines. Once full, it is sorted and gets a summary.
 #[derive(Clone, Default)]
@@ -135,23 +143,51 @@ impl TenantChunks {
             return;
         }
         shapes.insert(shape.into(), row.count);
-        let rows_bytes = meters_of(shape).count() * (SHAPE_ROW_BYTES + shape.len());
+        let rows_bytes = shape_rows_bytes(shape);
         self.size.memory_bytes += OVERHEAD_BYTES + rows_bytes;
         self.size.content_bytes += rows_bytes;
     }
+}
 
-    /// Each meter of each shape, with the names of its dimensions and its count.
+/// A tenant's readings in a memtable. `C` has the chunks.
+pub(super) enum Readings<C> {
+    Few(FewReadings),
+    Many(Box<C>),
+}
+
+impl<C: Borrow<TenantChunks>> Readings<C> {
+    fn few(&self) -> Option<&FewReadings> {
+        match self {
+            Self::Few(few) => Some(few),
+            Self::Many(_) => None,
+        }
+    }
+
+    fn chunks(&self) -> Option<&TenantChunks> {
+        match self {
+            Self::Few(_) => None,
+            Self::Many(chunks) => Some((**chunks).borrow()),
+        }
+    }
+
+    /// Each meter of each shape, with the names of its dimensions and a count. A shape may repeat.
     fn shapes(&self) -> impl Iterator<Item = (&str, &str, i64)> {
-        self.shapes.iter().flat_map(|(shape, count)| {
+        let counted = self.chunks().into_iter().flat_map(|own| &*own.shapes);
+        let listed = self.few().into_iter().flat_map(FewReadings::shapes);
+        let shapes = counted.map(|(shape, count)| (&**shape, *count));
+        shapes.chain(listed).flat_map(|(shape, count)| {
             let (meters, names) = shape.split_once('/').unwrap_or_default();
-            names_in(meters).map(move |meter| (meter, names, *count))
+            names_in(meters).map(move |meter| (meter, names, count))
         })
     }
 
     /// A rough upper bound on the tenant's bytes in a run.
     pub(super) fn run_bytes(&self, tenant: &TenantName) -> usize {
         let keys = Section::ALL.len() * (ROW_BYTES + tenant.as_str().len());
-        keys + self.size.content_bytes + self.size.rows * ROW_BYTES
+        let size = self.chunks().map(|own| own.size).unwrap_or_default();
+        keys + size.content_bytes
+            + size.rows * ROW_BYTES
+            + self.few().map_or(0, FewReadings::run_bytes)
     }
 
     /// Whether any of the tenant's lines has `meter`.
@@ -160,77 +196,102 @@ impl TenantChunks {
     }
 }
 
-/// A snapshot of some tenants' chunks in a memtable, sorted by tenant.
-#[derive(Default)]
-pub(crate) struct Excerpt(Vec<(TenantName, TenantChunks)>);
+/// What an excerpt has of each tenant. Each variant includes the previous ones.
+#[derive(Clone, Copy)]
+pub(super) enum Content {
+    Shapes,
+    Lines,
+    Records,
+}
 
-impl Excerpt {
-    pub(super) fn of<'t>(
-        tenants: impl Iterator<Item = (&'t TenantName, &'t TenantChunks)>,
-    ) -> Self {
-        Self(
-            tenants
-                .map(|(tenant, own)| (tenant.clone(), own.clone()))
-                .collect(),
-        )
-    }
-
-    /// An excerpt with lines and shapes, but no records.
-    pub(super) fn of_lines<'t>(
-        tenants: impl Iterator<Item = (&'t TenantName, &'t TenantChunks)>,
-    ) -> Self {
-        let lines_of = |own: &TenantChunks| TenantChunks {
-            lines: own.lines.clone(),
+impl Content {
+    fn of(self, own: &TenantChunks) -> TenantChunks {
+        let lines = match self {
+            Self::Records => return own.clone(),
+            Self::Lines => own.lines.clone(),
+            Self::Shapes => Vec::new(),
+        };
+        TenantChunks {
+            records: Vec::new(),
+            lines,
             lines_id: own.lines_id,
             shapes: Arc::clone(&own.shapes),
-            ..TenantChunks::default()
-        };
-        Self(
-            tenants
-                .map(|(tenant, own)| (tenant.clone(), lines_of(own)))
-                .collect(),
-        )
+            size: Size::default(),
+        }
     }
+}
 
-    /// An excerpt with shapes only.
-    pub(super) fn of_shapes<'t>(
-        tenants: impl Iterator<Item = (&'t TenantName, &'t TenantChunks)>,
+/// A snapshot of some tenants' readings in a memtable, sorted by tenant.
+#[derive(Default)]
+pub(crate) struct Excerpt {
+    tenants: Vec<(TenantName, Readings<TenantChunks>)>,
+    /// Where the last search ended. Flushes and invoice runs ask for the tenants in order.
+    hint: AtomicUsize,
+}
+
+impl Excerpt {
+    pub(super) fn of<'t, C: Borrow<TenantChunks> + 't>(
+        content: Content,
+        tenants: impl IntoIterator<Item = (&'t TenantName, &'t Readings<C>)>,
     ) -> Self {
-        let shapes_of = |own: &TenantChunks| TenantChunks {
-            shapes: Arc::clone(&own.shapes),
-            ..TenantChunks::default()
+        let share = |own: &Readings<C>| match own {
+            Readings::Few(few) => Readings::Few(few.clone()),
+            Readings::Many(own) => Readings::Many(Box::new(content.of((**own).borrow()))),
         };
-        let tenants = tenants.map(|(tenant, own)| (tenant.clone(), shapes_of(own)));
-        Self(tenants.collect())
+        let tenants = tenants.into_iter();
+        Self {
+            tenants: tenants
+                .map(|(name, own)| (name.clone(), share(own)))
+                .collect(),
+            hint: AtomicUsize::new(0),
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.tenants.is_empty()
     }
 
     /// A rough upper bound on the excerpt's bytes in a run.
     pub(crate) fn run_bytes(&self) -> usize {
-        self.0
-            .iter()
-            .map(|(tenant, own)| own.run_bytes(tenant))
-            .sum()
+        let each = self.tenants.iter();
+        each.map(|(tenant, own)| own.run_bytes(tenant)).sum()
     }
 
-    pub(crate) fn get(&self, tenant: &TenantName) -> Option<&TenantChunks> {
-        let found = self.0.binary_search_by(|(name, _)| name.cmp(tenant));
-        found.ok().map(|at| &self.0[at].1)
+    /// The number of tenants up to and including `tenant`.
+    fn rank(&self, tenant: &TenantName) -> usize {
+        let hint = self.hint.load(Ordering::Relaxed);
+        let rank = partition_point_near(&self.tenants, hint, |(name, _)| name <= tenant);
+        self.hint.store(rank, Ordering::Relaxed);
+        rank
+    }
+
+    fn readings(&self, tenant: &TenantName) -> Option<&Readings<TenantChunks>> {
+        let (name, own) = self.tenants[..self.rank(tenant)].last()?;
+        (name == tenant).then_some(own)
+    }
+
+    /// A tenant's chunks, unless the tenant has only [few lines](Self::few_lines).
+    pub(crate) fn chunks(&self, tenant: &TenantName) -> Option<&TenantChunks> {
+        self.readings(tenant)?.chunks()
+    }
+
+    /// The lines of a tenant that has too few readings for [chunks](Self::chunks).
+    pub(crate) fn few_lines(&self, tenant: &TenantName) -> Option<Chunk> {
+        Some(self.readings(tenant)?.few()?.sorted(Kind::Line))
     }
 
     /// The first tenant after `tenant`, or the very first for `None`.
     pub(crate) fn tenant_after(&self, tenant: Option<&TenantName>) -> Option<&TenantName> {
-        let passed = self.0.partition_point(|(name, _)| Some(name) <= tenant);
-        self.0.get(passed).map(|(name, _)| name)
+        let passed = tenant.map_or(0, |tenant| self.rank(tenant));
+        self.tenants.get(passed).map(|(name, _)| name)
     }
 
     /// A tenant's chunks of records or of lines, each sorted.
     pub(crate) fn sorted(&self, tenant: &TenantName, kind: Kind) -> Vec<Arc<Chunk>> {
-        let Some(own) = self.get(tenant) else {
-            return Vec::new();
+        let own = match self.readings(tenant) {
+            None => return Vec::new(),
+            Some(Readings::Few(few)) => return vec![Arc::new(few.sorted(kind))],
+            Some(Readings::Many(own)) => own,
         };
         let lines = own.lines.iter().map(|chunk| match chunk.summary {
             Some(_) => Arc::clone(&chunk.lines),
@@ -248,15 +309,19 @@ impl Excerpt {
 
     /// Sorts the chunks of records up front, for a reader that seeks repeatedly.
     pub(crate) fn sort_records(&mut self) {
-        for chunk in self.0.iter_mut().flat_map(|(_, own)| &mut own.records) {
-            *chunk = sorted(chunk, Kind::Record);
+        for (_, own) in &mut self.tenants {
+            if let Readings::Many(own) = own {
+                for chunk in &mut own.records {
+                    *chunk = sorted(chunk, Kind::Record);
+                }
+            }
         }
     }
 
     /// The shape rows of `meter`, or of all meters for `None`.
     pub(crate) fn shape_rows(&self, meter: Option<&str>) -> RowBuffer {
         let mut rows = RowBuffer::default();
-        for (tenant, own) in &self.0 {
+        for (tenant, own) in &self.tenants {
             let first = rows.len();
             for (its, names, count) in own.shapes() {
                 if meter.is_none_or(|meter| meter == its) {

@@ -5,8 +5,10 @@
 //! Lines and shapes are deltas: the changes made by this memtable's commits.
 //!
 //! Rows are appended to chunks, which readers share. A full chunk of lines is sorted and
-//! summarized, so that a quota check does not walk a busy tenant's lines.
+//! summarized, so that a quota check does not walk a busy tenant's lines. A tenant gets
+//! chunks only once it has more than a [few](super::few) readings, or a correction.
 
+use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::hash::BuildHasher;
 use std::ops::Bound;
@@ -14,22 +16,31 @@ use std::sync::Arc;
 
 use hashbrown::{DefaultHashBuilder, HashTable};
 
-use super::excerpt::{CHUNK_ROWS, Excerpt, TenantChunks};
+use super::excerpt::{CHUNK_ROWS, Content, Excerpt, Readings, TenantChunks};
+use super::few::FewReadings;
 use crate::disk::chunk::record::{Change, FirstVersion, Record, StagedChange};
 use crate::disk::chunk::{Chunk, ChunkRow, Kind};
 use crate::disk::run::block;
 use headcount_model::{ErasedTenants, ItemHash, PageOf, TenantName, TenantSpan};
 
 /// The memory overhead per tenant, including its entry in an excerpt but not its name or rows.
-const TENANT_BYTES: usize = 1_000;
+const TENANT_BYTES: usize = 160;
+/// The further overhead of a tenant that has chunks.
+const CHUNKED_BYTES: usize = 840;
 /// The memory of a record besides its row: its slot in an index that is half full.
 const INDEXED_BYTES: usize = 12;
 
 #[derive(Default)]
-struct OfTenant {
+struct IndexedChunks {
     chunks: TenantChunks,
     /// A hash index from an id's hash to the numbers of its record rows that may still be live.
     index: HashTable<u32>,
+}
+
+impl Borrow<TenantChunks> for IndexedChunks {
+    fn borrow(&self) -> &TenantChunks {
+        &self.chunks
+    }
 }
 
 fn record_row(records: &[Arc<Chunk>], number: u32) -> ChunkRow<'_> {
@@ -46,7 +57,7 @@ fn digest(hasher: &DefaultHashBuilder, hash: ItemHash) -> u64 {
     hasher.hash_one(block::number(hash))
 }
 
-impl OfTenant {
+impl IndexedChunks {
     #[inline]
     fn add(
         &mut self,
@@ -55,27 +66,23 @@ impl OfTenant {
         hasher: &DefaultHashBuilder,
         buffer: &mut Vec<u8>,
     ) {
-        let (Change { hash, horizon, .. }, id) = (change, change.id());
-        let is_new = change.before.versions.is_empty();
-        if !is_new {
-            self.forget_superseded(change, digest(hasher, *hash));
+        let (hash, id) = (change.hash, change.id());
+        if !change.before.versions.is_empty() {
+            self.forget_superseded(change, digest(hasher, hash));
         }
-        let new = change.new_versions();
-        // Fast path: a new id with one version uses the same row as its record and its line.
-        let is_own_line = with_lines && is_new && new.len() == 1;
-        for version in new {
-            let row = ChunkRow::new(*hash, id, version, buffer);
-            self.push_record(&row, hasher);
-            if is_own_line && !version.is_void() && row.time_ms >= horizon.ms() {
-                self.chunks.push_line(&row);
-            }
+        for version in change.new_versions() {
+            self.push_record(&ChunkRow::new(hash, id, version, buffer), hasher);
         }
-        if with_lines && !is_own_line {
+        if with_lines {
             change.each_line(|entry, id, count| {
-                let row = ChunkRow::new(*hash, id, entry, buffer);
+                let row = ChunkRow::new(hash, id, entry, buffer);
                 self.chunks.push_line(&ChunkRow { count, ..row });
             });
         }
+    }
+
+    fn memory_bytes(&self) -> usize {
+        self.chunks.size.memory_bytes + self.index.len() * INDEXED_BYTES
     }
 
     #[inline]
@@ -123,10 +130,57 @@ impl OfTenant {
     }
 }
 
-/// See the module documentation.
+/// Changes one tenant's readings, and keeps account of the memtable's size.
+struct TenantWriter<'m> {
+    own: &'m mut Readings<IndexedChunks>,
+    hasher: &'m DefaultHashBuilder,
+    buffer: &'m mut Vec<u8>,
+    bytes: &'m mut usize,
+}
+
+impl TenantWriter<'_> {
+    #[inline]
+    fn add_first(&mut self, first: &FirstVersion) {
+        match self.own {
+            Readings::Few(few) if few.has_room() => *self.bytes += few.push(first),
+            _ => self.update(|own, hasher, buffer| own.add_first(first, hasher, buffer)),
+        }
+    }
+
+    /// A replayed journal has no [`FirstVersion`], and must need no more memory than its commits.
+    fn add(&mut self, change: &Change) {
+        match change.as_first() {
+            Some(first) => self.add_first(&first),
+            None => self.update(|own, hasher, buffer| own.add(change, true, hasher, buffer)),
+        }
+    }
+
+    /// Changes the tenant's chunks, after moving its few readings there.
+    #[inline]
+    fn update(
+        &mut self,
+        change: impl FnOnce(&mut IndexedChunks, &DefaultHashBuilder, &mut Vec<u8>),
+    ) {
+        if let Readings::Few(few) = self.own {
+            let mut own = Box::<IndexedChunks>::default();
+            for first in few.as_slice() {
+                own.add_first(first, self.hasher, self.buffer);
+            }
+            *self.bytes = *self.bytes + CHUNKED_BYTES + own.memory_bytes() - few.memory_bytes();
+            *self.own = Readings::Many(own);
+        }
+        if let Readings::Many(own) = self.own {
+            let before = own.memory_bytes();
+            change(own, self.hasher, self.buffer);
+            *self.bytes = *self.bytes + own.memory_bytes() - before;
+        }
+    }
+}
+
+/// The readings of a memtable, by tenant.
 #[derive(Default)]
 pub(crate) struct Meters {
-    tenants: BTreeMap<TenantName, OfTenant>,
+    tenants: BTreeMap<TenantName, Readings<IndexedChunks>>,
     hasher: DefaultHashBuilder,
     bytes: usize,
     buffer: Vec<u8>,
@@ -145,20 +199,24 @@ impl Meters {
     /// A rough upper bound on the bytes that these readings take in a run.
     pub(crate) fn run_bytes(&self) -> usize {
         let each = self.tenants.iter();
-        each.map(|(tenant, own)| own.chunks.run_bytes(tenant)).sum()
+        each.map(|(tenant, own)| own.run_bytes(tenant)).sum()
     }
 
     /// Merges this memtable's rows of an id into `record`.
     pub(crate) fn add_record(&self, tenant: &TenantName, hash: ItemHash, record: &mut Record) {
-        if let Some(own) = self.tenants.get(tenant) {
-            let rows = own.record_rows(hash, digest(&self.hasher, hash));
-            rows.for_each(|(_, row)| record.add_row(&row));
+        match self.tenants.get(tenant) {
+            Some(Readings::Few(few)) => few.add_record(hash, record),
+            Some(Readings::Many(own)) => {
+                let rows = own.record_rows(hash, digest(&self.hasher, hash));
+                rows.for_each(|(_, row)| record.add_row(&row));
+            }
+            None => {}
         }
     }
 
     /// Adds a change to records, lines and shapes.
     pub(crate) fn apply(&mut self, change: &Change) {
-        self.add(change, true);
+        self.writer(&change.tenant).add(change);
     }
 
     /// Like `apply`, for several changes that all belong to one tenant.
@@ -166,53 +224,48 @@ impl Meters {
         let Some((tenant, _)) = changes.first().map(StagedChange::id) else {
             return;
         };
-        self.update(tenant, |own, hasher, buffer| {
-            for change in changes {
-                match change {
-                    StagedChange::First(first) => own.add_first(first, hasher, buffer),
-                    StagedChange::Other(change) => own.add(change, true, hasher, buffer),
-                }
+        let mut writer = self.writer(tenant);
+        for change in changes {
+            match change {
+                StagedChange::First(_, first) => writer.add_first(first),
+                StagedChange::Other(change) => writer.add(change),
             }
-        });
+        }
     }
 
     /// Adds a change to the records alone.
     pub(crate) fn keep(&mut self, change: &Change) {
-        self.add(change, false);
+        let mut writer = self.writer(&change.tenant);
+        writer.update(|own, hasher, buffer| own.add(change, false, hasher, buffer));
     }
 
-    fn add(&mut self, change: &Change, with_lines: bool) {
-        self.update(&change.tenant, |own, hasher, buffer| {
-            own.add(change, with_lines, hasher, buffer)
-        });
-    }
-
-    /// Changes a tenant, and keeps account of its size.
-    #[inline]
-    fn update(
-        &mut self,
-        tenant: &TenantName,
-        change: impl FnOnce(&mut OfTenant, &DefaultHashBuilder, &mut Vec<u8>),
-    ) {
+    fn writer(&mut self, tenant: &TenantName) -> TenantWriter<'_> {
         let own = self.tenants.entry(tenant.clone()).or_insert_with(|| {
             self.bytes += TENANT_BYTES + 2 * tenant.as_str().len();
-            OfTenant::default()
+            Readings::Few(FewReadings::default())
         });
-        let bytes = |own: &OfTenant| own.chunks.size.memory_bytes + own.index.len() * INDEXED_BYTES;
-        let before = bytes(own);
-        change(own, &self.hasher, &mut self.buffer);
-        self.bytes = self.bytes + bytes(own) - before;
+        TenantWriter {
+            own,
+            hasher: &self.hasher,
+            buffer: &mut self.buffer,
+            bytes: &mut self.bytes,
+        }
     }
 
     /// Adds all readings of a newer memtable.
     pub(crate) fn absorb(&mut self, other: &Self) {
-        for (tenant, OfTenant { chunks, .. }) in &other.tenants {
-            self.update(tenant, |own, hasher, _| {
-                let records = chunks.records.iter().flat_map(|chunk| chunk.rows());
-                records.for_each(|row| own.push_record(&row, hasher));
-                let lines = chunks.lines.iter().flat_map(|chunk| chunk.lines.rows());
-                lines.for_each(|row| own.chunks.push_line(&row));
-            });
+        for (tenant, newer) in &other.tenants {
+            let mut writer = self.writer(tenant);
+            match newer {
+                Readings::Few(few) => few.as_slice().iter().for_each(|new| writer.add_first(new)),
+                Readings::Many(newer) => writer.update(|own, hasher, _| {
+                    let TenantChunks { records, lines, .. } = &newer.chunks;
+                    let records = records.iter().flat_map(|chunk| chunk.rows());
+                    records.for_each(|row| own.push_record(&row, hasher));
+                    let lines = lines.iter().flat_map(|chunk| chunk.lines.rows());
+                    lines.for_each(|row| own.chunks.push_line(&row));
+                }),
+            }
         }
     }
 
@@ -222,13 +275,12 @@ impl Meters {
             .tenants
             .iter()
             .filter(|(tenant, _)| !erased.hides(tenant));
-        Excerpt::of(shown.map(|(tenant, own)| (tenant, &own.chunks)))
+        Excerpt::of(Content::Records, shown)
     }
 
     /// An excerpt of one tenant's lines and shapes.
     pub(crate) fn excerpt_of(&self, tenant: &TenantName) -> Excerpt {
-        let found = self.tenants.get_key_value(tenant).into_iter();
-        Excerpt::of_lines(found.map(|(tenant, own)| (tenant, &own.chunks)))
+        Excerpt::of(Content::Lines, self.tenants.get_key_value(tenant))
     }
 
     /// The shapes of some tenants.
@@ -238,7 +290,7 @@ impl Meters {
             let tenants = self.tenants.range::<str, _>(from);
             tenants.take_while(|(tenant, _)| span.has(tenant.as_str()))
         });
-        Excerpt::of_shapes(of_spans.map(|(tenant, own)| (tenant, &own.chunks)))
+        Excerpt::of(Content::Shapes, of_spans)
     }
 
     /// An excerpt of the tenants that a page needs. If it reaches one tenant beyond the page's
@@ -254,11 +306,10 @@ impl Meters {
             tenants.take_while(|(tenant, _)| span.has(tenant.as_str()))
         });
         let (tenants_max, _) = asked.limits();
-        let found = of_spans
-            .map(|(tenant, own)| (tenant, &own.chunks))
-            .filter(|(tenant, chunks)| !erased.hides(tenant) && chunks.has_meter(&asked.meter));
+        let found =
+            of_spans.filter(|(tenant, own)| !erased.hides(tenant) && own.has_meter(&asked.meter));
         let found = Vec::from_iter(found.take(tenants_max + 1));
         let last = found.get(tenants_max).map(|(tenant, _)| (*tenant).clone());
-        (Excerpt::of_lines(found.into_iter()), last)
+        (Excerpt::of(Content::Lines, found), last)
     }
 }

@@ -4,6 +4,7 @@
 //! existing keys.
 
 pub(crate) mod excerpt;
+mod few;
 pub(crate) mod ledger;
 pub(crate) mod meters;
 pub(crate) mod sorting;

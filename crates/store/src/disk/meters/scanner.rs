@@ -109,6 +109,7 @@ impl<'r> Scanner<'r> {
         visit: Visit<'_>,
     ) -> Result<(), Stop> {
         let mut pass = self.pass(tenant, times, access, visit);
+        pass.read_few(self.memory)?;
         in_memory(self.memory, tenant).try_for_each(|own| pass.read_chunks(&own.lines, times))?;
         self.runs.iter_mut().try_for_each(|run| pass.read_run(run))
     }
@@ -125,6 +126,7 @@ impl<'r> Scanner<'r> {
         let (period, access): (_, Choose<'_>) = (&self.query.times_ms, &|_, _| access);
         let around = |skipped: &Range<u64>| [period.start..skipped.start, skipped.end..period.end];
         let mut pass = self.pass(tenant, period, access, visit);
+        pass.read_few(self.memory)?;
         for own in in_memory(self.memory, tenant) {
             let mut next = 0;
             for (source, skipped) in covered {
@@ -200,7 +202,7 @@ pub(super) fn in_memory<'m>(
     memory: &'m [Excerpt],
     tenant: &TenantName,
 ) -> impl Iterator<Item = &'m TenantChunks> {
-    memory.iter().filter_map(|excerpt| excerpt.get(tenant))
+    memory.iter().filter_map(|excerpt| excerpt.chunks(tenant))
 }
 
 pub(super) fn intersection<T: Ord + Copy>(one: &Range<T>, other: &Range<T>) -> Range<T> {
@@ -228,6 +230,13 @@ impl Pass<'_> {
     fn read_chunk(&mut self, lines: &Chunk, times: &Range<u64>) -> Result<(), Stop> {
         let lines = self.query.wanted.project(lines, Kind::Line);
         self.visit_rows(&lines, self.query.rows_within(&lines, times))
+    }
+
+    /// Visits the lines in memory that are in no chunk, and so in no rollup.
+    fn read_few(&mut self, memory: &[Excerpt]) -> Result<(), Stop> {
+        let (tenant, times) = (self.tenant, self.times.clone());
+        let mut chunks = memory.iter().filter_map(|from| from.few_lines(tenant));
+        chunks.try_for_each(|lines| self.read_chunk(&lines, &times))
     }
 
     /// Visits the summaries that can stand for their lines. Returns the time ranges whose lines

@@ -106,12 +106,14 @@ impl StagedReadings {
             && !only.has_expired(horizon)
         {
             outcome.changing.push((only.group.clone(), hash));
-            StagedChange::First(FirstVersion {
+            StagedChange::First(
                 tenant,
-                hash,
-                group: only.group.clone(),
-                has_id: !only.id.is_empty(),
-            })
+                FirstVersion {
+                    hash,
+                    group: only.group.clone(),
+                    has_id: !only.id.is_empty(),
+                },
+            )
         } else {
             let (mut after, changing) = (before.clone(), outcome.changing.len());
             outcome.add(facts, &mut after, !self.has_overflowed);

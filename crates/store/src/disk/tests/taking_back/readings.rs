@@ -1298,3 +1298,31 @@ fn a_fault_at_every_operation_of_an_expiry_bills_no_retry_and_a_repeat_removes_t
         }
     }
 }
+
+#[test]
+fn a_tenant_with_one_reading_takes_little_memory_also_after_a_replay() {
+    let (files, version) = (SimFiles::new(), version(reading(0, &[("a", 7)]).as_ref()));
+    let options = || DiskOptions {
+        memory_bytes_max: 16 << 20,
+        segment_bytes_max: 8 << 20,
+        ..sample::options()
+    };
+    let mut store = open_with(&files, options());
+    for number in 0..100 {
+        let tenant = TenantName::new(&format!("user-{number}")).expect("valid");
+        let group = GroupName::of_reading(tenant.tenant(), &version, Some("0"));
+        let groups = [group.ids(), group].map(|group| TenantItems {
+            tenant: group,
+            hashes: [hash(0)].into(),
+        });
+        store
+            .insert_all(Partition(0), &groups, None)
+            .expect("inserted");
+    }
+    store.commit().expect("committed");
+    let bytes = |store: &DiskStore| store.shared.version().memtable.read().meters.bytes();
+    let committed = bytes(&store);
+    assert!((10_000..50_000).contains(&committed), "{committed}");
+    drop(store);
+    assert_eq!(bytes(&open_with(&files, options())), committed);
+}
