@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::lookup::{RecordLookup, may_have};
+use super::page::Listed;
 use super::query::Query;
 use super::rollups::{Plan, Planner, source_query};
 use super::scanner::Scanner;
@@ -20,7 +21,7 @@ use crate::disk::rollup::cache::RollupCache;
 use crate::disk::run::Run;
 use crate::disk::run::row::SEPARATOR;
 use crate::disk::run::row_merge::{RowBuffer, RowMerge};
-use crate::disk::run::section::{Section, past, tenant_of};
+use crate::disk::run::section::{Section, past, shape_count, tenant_of};
 use crate::{CommittedState, StoreError};
 use headcount_model::{
     BY_ID_BYTES_MAX, Decimal, ErasedTenants, Horizon, ItemHash, METER_NAMES_MAX, MeterPage,
@@ -30,6 +31,8 @@ use headcount_model::{
 /// The most ids or filter values, and the most rows, of a [quick](Begun::finish_quickly) answer.
 const QUICK_LOOKUPS_MAX: usize = 8;
 const QUICK_ROWS_MAX: u64 = 2_048;
+/// The most lines of a [small](Listed::is_small) tenant. Tests have both kinds.
+const SMALL_LINES_MAX: u64 = if cfg!(test) { 8 } else { 64 };
 
 /// A query in progress, with the data that it has taken from the memtables.
 pub(crate) struct Begun {
@@ -270,7 +273,7 @@ impl Begun {
         asked: &PageOf,
         runs: &[Arc<Run>],
         work: &Work<'_>,
-    ) -> Result<Vec<TenantName>, Stop> {
+    ) -> Result<Vec<Listed>, Stop> {
         let memory = self.shape_rows(Some(&asked.meter));
         let mut shapes = RowMerge::sparse(runs, &memory);
         let (mut tenants, (tenants_max, _)) = (Vec::new(), asked.limits());
@@ -286,16 +289,15 @@ impl Begun {
                 {
                     break;
                 }
-                let prefix = Section::Shapes.prefix(&[tenant.as_str(), &asked.meter]);
-                shapes.seek(&prefix)?;
-                let has_meter = shapes.within(&prefix).is_some() && !self.erased.hides(&tenant);
-                shapes.seek(&past(Section::Shapes.prefix(&[tenant.as_str()])))?;
+                let lines = count_lines(&mut shapes, &tenant, &asked.meter)?;
+                let has_meter = lines > 0 && !self.erased.hides(&tenant);
                 let after = asked
                     .after
                     .as_ref()
                     .filter(|cursor| cursor.tenant == tenant);
                 if has_meter && after.is_none_or(|end| end.group.is_some()) {
-                    tenants.push(tenant);
+                    let is_small = lines <= SMALL_LINES_MAX && self.question.tenant().is_none();
+                    tenants.push(Listed { tenant, is_small });
                 }
             }
         }
@@ -309,6 +311,25 @@ fn is_few_totals(asked: &PageOf) -> bool {
     let allowed = asked.filter.values().next();
     let is_few = allowed.map_or(asked.by.is_empty(), |values| values.len() <= values_max);
     is_few && asked.after.is_none() && asked.distinct.is_none()
+}
+
+/// Counts a tenant's lines of a meter until they exceed [`SMALL_LINES_MAX`], and moves past the
+/// tenant's shapes.
+fn count_lines(
+    shapes: &mut RowMerge<'_>,
+    tenant: &TenantName,
+    meter: &str,
+) -> Result<u64, StoreError> {
+    let (mut prefix, mut lines) = (Section::Shapes.prefix(&[tenant.as_str(), meter]), 0);
+    shapes.seek(&prefix)?;
+    while let Some((_, count)) = shapes.within(&prefix).filter(|_| lines <= SMALL_LINES_MAX) {
+        lines += shape_count(count)
+            .ok_or_else(|| shapes.bad_row())?
+            .unsigned_abs();
+        shapes.advance()?;
+    }
+    prefix.truncate(prefix.len() - meter.len() - 1);
+    shapes.seek(&past(prefix)).map(|()| lines)
 }
 
 /// The tenant of the current row, if it is a shape row.

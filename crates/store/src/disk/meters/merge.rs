@@ -58,6 +58,8 @@ pub(crate) struct ChunkMerge<'r> {
     kind: Kind,
     order: Order,
     readers: Vec<ChunkReader<'r>>,
+    /// For each reader, its next tenant as of [`Self::tenant_after`]. Empty before that call.
+    upcoming: Vec<Option<TenantName>>,
     memory: &'r [Excerpt],
     cursors: Vec<Cursor>,
     /// For each cursor that is not exhausted: the [rank] of its next row, and its index.
@@ -97,6 +99,7 @@ impl<'r> ChunkMerge<'r> {
             kind,
             order: Order::Asc,
             readers: runs.map(reader).collect(),
+            upcoming: Vec::new(),
             memory,
             cursors: Vec::new(),
             heap: BinaryHeap::new(),
@@ -106,7 +109,8 @@ impl<'r> ChunkMerge<'r> {
         }
     }
 
-    /// The first tenant after `tenant`, or the very first for `None`.
+    /// The first tenant after `tenant`, or the very first for `None`. The arguments must ascend,
+    /// and the next seek must be for the returned tenant.
     pub(crate) fn tenant_after(
         &mut self,
         tenant: Option<&TenantName>,
@@ -115,11 +119,22 @@ impl<'r> ChunkMerge<'r> {
             .memory
             .iter()
             .filter_map(|excerpt| excerpt.tenant_after(tenant));
-        let mut first = in_memory.min().cloned();
-        for reader in &mut self.readers {
-            first = first.into_iter().chain(reader.tenant_after(tenant)?).min();
+        for (at, reader) in self.readers.iter_mut().enumerate() {
+            match self.upcoming.get_mut(at) {
+                None => self.upcoming.push(reader.tenant_after(tenant)?),
+                Some(next) if next.is_some() && next.as_ref() <= tenant => {
+                    *next = reader.tenant_after(tenant)?;
+                }
+                Some(_) => {}
+            }
         }
-        Ok(first)
+        Ok(self
+            .upcoming
+            .iter()
+            .flatten()
+            .chain(in_memory)
+            .min()
+            .cloned())
     }
 
     /// Seeks to `key` in a tenant's rows, to iterate from there in `order`.
@@ -142,7 +157,10 @@ impl<'r> ChunkMerge<'r> {
             self.add_cursor(chunk, None, key);
         }
         for reader in 0..self.readers.len() {
-            if let Some(chunk) = self.readers[reader].seek(tenant, key)? {
+            let upcoming = self.upcoming.get(reader);
+            if upcoming.is_none_or(|next| next.as_ref() == Some(tenant))
+                && let Some(chunk) = self.readers[reader].seek(tenant, key)?
+            {
                 self.add_cursor(chunk, Some(reader), key);
             }
         }

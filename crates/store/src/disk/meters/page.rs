@@ -24,6 +24,14 @@ const SHARED_MEMBERS_MAX: usize = DISTINCT_PAIRS_MAX / 3;
 /// Held by the one page of the process that has threads. Further pages keep the cores busy anyway.
 static PARALLEL: Mutex<()> = Mutex::new(());
 
+/// A tenant of a page.
+pub(super) struct Listed {
+    pub(super) tenant: TenantName,
+    /// Whether the tenant has so few lines of the meter that looking for rollups and summaries
+    /// would cost more than the scan.
+    pub(super) is_small: bool,
+}
+
 /// The page so far.
 #[derive(Default)]
 struct Progress {
@@ -57,16 +65,20 @@ impl Progress {
 
 fn read_claimed(
     (scanner, planner): &mut (Scanner<'_>, Option<Planner<'_>>),
-    tenants: &[TenantName],
+    tenants: &[Listed],
     progress: &Mutex<Progress>,
 ) -> Result<(), Stop> {
     let asked = scanner.query.asked;
     let claim = || progress.lock().claim(asked, tenants.len());
     while let Some((index, groups_max, members_max)) = claim() {
-        let tenant = &tenants[index];
+        let Listed { tenant, is_small } = &tenants[index];
         let after = asked.after.as_ref().filter(|end| end.tenant == *tenant);
         let after = after.and_then(|end| end.group.clone());
-        let plan = planner.as_mut().map(|planner| planner.plan(tenant));
+        scanner.expects_few = *is_small;
+        let plan = planner
+            .as_mut()
+            .filter(|_| !is_small)
+            .map(|planner| planner.plan(tenant));
         let plan = plan.transpose()?.unwrap_or_default();
         let mut cells = aggregate::read(scanner, tenant, &plan, after, groups_max)?;
         let fit = distinct::collect(scanner, tenant, &plan, &mut cells, members_max)?;
@@ -87,12 +99,14 @@ fn read_claimed(
 /// Reads as many of `tenants` as fit. `end` is where the page ends if all of them do.
 pub(super) fn read<'r>(
     asked: &PageOf,
-    (tenants, end): (&[TenantName], Option<PageEnd>),
+    (tenants, end): (&[Listed], Option<PageEnd>),
     threads: usize,
     readers: impl Fn() -> (Scanner<'r>, Option<Planner<'r>>) + Sync,
 ) -> Result<MeterPage, Stop> {
     let progress = Mutex::new(Progress::default());
-    let parallel = (tenants.len() >= PARALLEL_TENANTS_MIN)
+    // Small tenants share their blocks, which each thread would read again.
+    let large = tenants.iter().filter(|listed| !listed.is_small).count();
+    let parallel = (tenants.len() >= PARALLEL_TENANTS_MIN && large > 1)
         .then(|| PARALLEL.try_lock())
         .flatten();
     on_threads(parallel.as_ref().map_or(0, |_| threads), || {
@@ -108,7 +122,7 @@ pub(super) fn read<'r>(
     let last = tenants[..claimed]
         .last()
         .filter(|_| claimed < tenants.len());
-    page.end = last.cloned().map(PageEnd::after).or(end);
+    page.end = last.map(|last| PageEnd::after(last.tenant.clone())).or(end);
     page.end_to_fit(cut, asked.members_max());
     page.truncate(asked.limits());
     Ok(page)

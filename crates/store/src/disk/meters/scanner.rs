@@ -10,7 +10,7 @@ use super::merge::ChunkMerge;
 use super::query::{Query, Row};
 use super::work::{Stop, Work};
 use crate::disk::chunk::projection::{Projection, Wanted};
-use crate::disk::chunk::summary::Stretch;
+use crate::disk::chunk::summary::{STRETCH_LINES_MIN, Stretch};
 use crate::disk::chunk::{Chunk, Kind, SortKey};
 use crate::disk::memtable::excerpt::{CHUNK_ROWS, Excerpt, LineChunk, TenantChunks};
 use crate::disk::rollup::cache::Source;
@@ -54,6 +54,8 @@ pub(super) struct Scanner<'r> {
     pub(super) memory: &'r [Excerpt],
     runs: Vec<RunReaders<'r>>,
     merge: ChunkMerge<'r>,
+    /// Whether the next tenant probably has too few lines for summaries.
+    pub(super) expects_few: bool,
 }
 
 impl<'r> Scanner<'r> {
@@ -77,6 +79,7 @@ impl<'r> Scanner<'r> {
             memory,
             runs: dated().map(readers).collect(),
             merge: ChunkMerge::new(Kind::Line, dated(), memory, BLOCKS_AHEAD),
+            expects_few: false,
         }
     }
 
@@ -95,6 +98,7 @@ impl<'r> Scanner<'r> {
             work: self.work,
             tenant,
             times: times.clone(),
+            expects_few: self.expects_few,
             access,
             visit,
         }
@@ -215,6 +219,7 @@ struct Pass<'p> {
     work: &'p Work<'p>,
     tenant: &'p TenantName,
     times: Range<u64>,
+    expects_few: bool,
     access: Choose<'p>,
     visit: Visit<'p>,
 }
@@ -306,7 +311,16 @@ impl Pass<'_> {
         if intersection(period, &run.lines.run.rows.times_ms()).is_empty() {
             return Ok(());
         }
-        let mut next = (run.summaries).seek(self.tenant, SortKey::first_at(period.start))?;
+        let start = SortKey::first_at(period.start);
+        if self.expects_few {
+            let Some(lines) = run.lines.seek(self.tenant, start)? else {
+                return Ok(());
+            };
+            if run.lines.is_at_only_chunk() && lines.len() < STRETCH_LINES_MIN {
+                return self.visit_rows(&lines, self.query.rows_within(&lines, period));
+            }
+        }
+        let mut next = run.summaries.seek(self.tenant, start)?;
         if next.is_none() {
             return self.read_lines(&mut run.lines, period);
         }

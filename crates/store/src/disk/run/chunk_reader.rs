@@ -106,6 +106,11 @@ impl<'r, D: Decoder> ChunkReader<'r, D> {
         }
     }
 
+    /// Whether the tenant has no chunk besides the current one.
+    pub(crate) fn is_at_only_chunk(&self) -> bool {
+        (self.present.as_ref()).is_some_and(|(_, bounds)| bounds.after.or(bounds.last).is_none())
+    }
+
     /// The tenant's chunk after the current chunk.
     pub(crate) fn next(&mut self) -> Result<Option<Arc<D::Output>>, StoreError> {
         let Some(last) = self.present.as_ref().and_then(|(_, bounds)| bounds.last) else {

@@ -88,6 +88,13 @@ impl RowIndex {
         begun.saturating_sub(1) as u64
     }
 
+    /// Whether `key` belongs to a later block than `block`.
+    #[inline]
+    pub(super) fn is_past(&self, key: &[u8], block: u64) -> bool {
+        let next = self.begins.get(block as usize + 1);
+        next.is_some_and(|begin| self.parts(begin) <= split(key))
+    }
+
     /// The blocks that may have rows of a section: at least one block in any run with rows.
     pub(crate) fn blocks_of(&self, section: Section) -> RangeInclusive<u64> {
         self.block_of(&[section as u8])..=self.block_of(&[section as u8 + 1])

@@ -47,9 +47,10 @@ impl<'r> RowReader<'r> {
         if self.bytes().is_some_and(|(present, _)| present >= key) {
             return Ok(());
         }
-        let block = self.run.rows.block_of(key);
-        if self.block < Some(block) {
-            self.enter(block)?;
+        // With small tenants, most seeks stay in their block, and need no search of the index.
+        let index = &self.run.rows;
+        if self.block.is_none_or(|block| index.is_past(key, block)) {
+            self.enter(index.block_of(key))?;
         }
         while self.bytes().is_some_and(|(present, _)| present < key) {
             self.advance()?;
