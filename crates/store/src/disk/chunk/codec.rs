@@ -23,7 +23,7 @@
 //! Summaries have neither ids nor hashes.
 
 use super::dimensions::{Column, Schema, SplitChunk};
-use super::numbers::{self, length, put_bytes, take_bytes};
+use super::numbers::{self, Short, length, put_bytes, take_bytes};
 use super::texts::{TextEncoder, Texts};
 use super::{Chunk, ChunkRow, Kind, NO_HASH, Slot, amounts, legacy, meters_of, names_of, wide};
 use crate::util::bytes::{Cursor, put_varint};
@@ -98,7 +98,7 @@ impl Encoder {
         out.push(MARKER);
         put_varint(out, slots.len() as u64);
         put_varint(out, chunk.shapes.len() as u64);
-        self.texts.put(out, &Vec::from_iter(chunk.shapes()));
+        self.texts.put(out, chunk.shapes());
         self.put_numbers(out, slots.iter().map(|slot| slot.shape.into()));
         self.put_times(out, slots, kind);
         self.put_numbers(out, slots.iter().map(|slot| slot.revision));
@@ -113,7 +113,7 @@ impl Encoder {
         }
         if kind != Kind::Summary {
             let ids = slots.iter().map(|slot| &chunk.texts[wide(&slot.id)]);
-            self.texts.put(out, &Vec::from_iter(ids));
+            self.texts.put(out, ids);
             for slot in slots.iter().filter(|slot| slot.id.is_empty()) {
                 out.extend_from_slice(&slot.hash.0);
             }
@@ -146,17 +146,15 @@ impl Encoder {
     }
 
     fn put_dimension(&mut self, out: &mut Vec<u8>, column: &Column<'_>) {
-        let Column {
-            dictionary, codes, ..
-        } = column;
+        let (dictionary, codes) = (&column.dictionary.texts[..], &column.codes[..]);
         self.column.clear();
         if 4 * dictionary.len() >= 3 * codes.len() {
-            let texts = Vec::from_iter(codes.iter().map(|code| dictionary[*code as usize]));
+            let texts = codes.iter().map(|code| dictionary[*code as usize]);
             put_varint(&mut self.column, texts.len() as u64);
-            self.texts.put(&mut self.column, &texts);
+            self.texts.put(&mut self.column, texts);
         } else {
             put_varint(&mut self.column, dictionary.len() as u64);
-            self.texts.put(&mut self.column, dictionary);
+            self.texts.put(&mut self.column, dictionary.iter().copied());
             numbers::put(&mut self.column, codes);
         }
         put_bytes(out, &self.column);
@@ -167,10 +165,10 @@ impl Encoder {
 pub(super) struct FixedColumns<'b> {
     pub(super) shapes: Texts,
     /// For each row, a valid index of `shapes`.
-    pub(super) shape_of: Vec<usize>,
-    pub(super) times_ms: Vec<u64>,
-    pub(super) revisions: Vec<u64>,
-    pub(super) counts: Vec<i64>,
+    pub(super) shape_of: Short<usize>,
+    pub(super) times_ms: Short<u64>,
+    pub(super) revisions: Short<u64>,
+    pub(super) counts: Short<i64>,
     pub(super) amounts: &'b [u8],
 }
 
@@ -188,31 +186,22 @@ impl<'b> FixedColumns<'b> {
         };
         Some(Self {
             shapes: Texts::take(cursor, shapes, VERSION_BYTES_MAX).filter(are_valid)?,
-            shape_of: take_indexes(cursor, rows, shapes)?,
+            shape_of: numbers::take_below(cursor, rows, shapes)?,
             times_ms: take_times(cursor, rows, kind)?,
             revisions: numbers::take(cursor, rows)?,
-            counts: numbers::take(cursor, rows)?
-                .into_iter()
-                .map(signed)
-                .collect(),
+            counts: numbers::take_as(cursor, rows, signed)?,
             amounts: take_bytes(cursor)?,
         })
     }
 
     /// For each shape, the number of amounts in a row.
-    pub(super) fn amounts_per_row(&self, kind: Kind) -> Vec<usize> {
+    pub(super) fn amounts_per_row(&self, kind: Kind) -> Short<usize> {
         let amounts = |shape| meters_of(shape).count() * kind.amounts_per_meter();
         self.shapes.iter().map(amounts).collect()
     }
 }
 
-fn take_indexes(cursor: &mut Cursor<'_>, rows: usize, texts: usize) -> Option<Vec<usize>> {
-    let indexes = numbers::take(cursor, rows)?;
-    let are_valid = indexes.iter().all(|index| *index < texts as u64);
-    are_valid.then(|| indexes.into_iter().map(|index| index as usize).collect())
-}
-
-fn take_times(cursor: &mut Cursor<'_>, rows: usize, kind: Kind) -> Option<Vec<u64>> {
+fn take_times(cursor: &mut Cursor<'_>, rows: usize, kind: Kind) -> Option<Short<u64>> {
     let (unit, are_differences) = (cursor.varint()?, kind != Kind::Record);
     let mut last = if are_differences { cursor.varint()? } else { 0 };
     let mut times = numbers::take(cursor, rows)?;
@@ -228,14 +217,14 @@ fn take_times(cursor: &mut Cursor<'_>, rows: usize, kind: Kind) -> Option<Vec<u6
 }
 
 /// Decodes the column of a dimension that `rows` rows have: its texts, and an index for each row.
-pub(super) fn decode_dimension(bytes: &[u8], rows: usize) -> Option<(Texts, Vec<usize>)> {
+pub(super) fn decode_dimension(bytes: &[u8], rows: usize) -> Option<(Texts, Short<usize>)> {
     let cursor = &mut Cursor::new(bytes);
     let count = length(cursor).filter(|count| *count <= rows)?;
     let texts = Texts::take(cursor, count, DIMENSION_BYTES_MAX)?;
     let codes = if count == rows {
         (0..rows).collect()
     } else {
-        take_indexes(cursor, rows, count)?
+        numbers::take_below(cursor, rows, count)?
     };
     Some((texts, codes))
 }
@@ -244,7 +233,7 @@ fn decode_rows(bytes: &[u8], kind: Kind, with_ids: bool) -> Option<Chunk> {
     let cursor = &mut Cursor::new(bytes);
     let fixed = FixedColumns::take(cursor, kind)?;
     let (schema, rows) = (Schema::of(fixed.shapes.iter()), fixed.shape_of.len());
-    let mut columns = Vec::new();
+    let mut columns = Vec::with_capacity(schema.names.len());
     for rows in schema.lengths(fixed.shape_of.iter().copied()) {
         let (texts, codes) = decode_dimension(take_bytes(cursor)?, rows)?;
         columns.push((texts, codes.into_iter()));

@@ -3,40 +3,39 @@
 //! Invariant: a column has one code for each row whose shape has the name, in row order. So the
 //! columns' total size does not depend on the number of different names.
 
-use std::collections::BTreeMap;
-
 use hashbrown::HashMap;
 use smallvec::SmallVec;
 
+use super::numbers::{SHORT_ROWS_MAX, Short};
 use super::{Chunk, names_of, wide};
 use headcount_model::{DIMENSIONS_MAX, texts_in};
+
+/// For each shape, the columns of its dimensions.
+pub(super) type ColumnsOf = SmallVec<[SmallVec<[usize; DIMENSIONS_MAX]>; 1]>;
 
 /// Which columns a chunk has. The shapes determine that, so it is not stored.
 pub(super) struct Schema<'s> {
     /// The dimension names, in order of first appearance.
-    pub(super) names: Vec<&'s str>,
-    /// For each shape, the columns of its dimensions.
-    pub(super) columns_of: Vec<SmallVec<[usize; DIMENSIONS_MAX]>>,
+    pub(super) names: Short<&'s str>,
+    pub(super) columns_of: ColumnsOf,
 }
 
 impl<'s> Schema<'s> {
     pub(super) fn of(shapes: impl Iterator<Item = &'s str>) -> Self {
-        let (mut names, mut indexes) = (Vec::new(), BTreeMap::new());
-        let mut column = |name| {
-            *indexes.entry(name).or_insert_with(|| {
-                names.push(name);
-                names.len() - 1
-            })
-        };
+        let mut names = Distinct::default();
         let columns_of = shapes
-            .map(|shape| names_of(shape).map(&mut column).collect())
+            .map(|shape| names_of(shape).map(|name| names.code(name)).collect())
             .collect();
-        Self { names, columns_of }
+        Self {
+            names: names.texts,
+            columns_of,
+        }
     }
 
     /// The number of rows in each column, given the shape of each row.
-    pub(super) fn lengths(&self, shape_of_rows: impl Iterator<Item = usize>) -> Vec<usize> {
-        let (mut rows, mut lengths) = (vec![0; self.columns_of.len()], vec![0; self.names.len()]);
+    pub(super) fn lengths(&self, shape_of_rows: impl Iterator<Item = usize>) -> Short<usize> {
+        let mut rows = Short::from_elem(0, self.columns_of.len());
+        let mut lengths = Short::from_elem(0, self.names.len());
         shape_of_rows.for_each(|shape| rows[shape] += 1);
         for (columns, rows) in self.columns_of.iter().zip(rows) {
             columns.iter().for_each(|column| lengths[*column] += rows);
@@ -45,31 +44,58 @@ impl<'s> Schema<'s> {
     }
 }
 
+/// Numbers distinct texts in order of first appearance.
+#[derive(Default)]
+pub(super) struct Distinct<'t> {
+    pub(super) texts: Short<&'t str>,
+    /// `None` while a linear search is faster.
+    codes: Option<HashMap<&'t str, usize>>,
+}
+
+impl<'t> Distinct<'t> {
+    #[inline]
+    fn code(&mut self, text: &'t str) -> usize {
+        let next = self.texts.len();
+        let code = match &mut self.codes {
+            Some(codes) => *codes.entry(text).or_insert(next),
+            None => self
+                .texts
+                .iter()
+                .position(|known| *known == text)
+                .unwrap_or(next),
+        };
+        if code == next {
+            self.texts.push(text);
+            if self.codes.is_none() && self.texts.spilled() {
+                self.codes = Some(self.texts.iter().copied().zip(0..).collect());
+            }
+        }
+        code
+    }
+}
+
 /// The values of one dimension.
 pub(super) struct Column<'c> {
-    /// The distinct values, in order of first appearance.
-    pub(super) dictionary: Vec<&'c str>,
+    pub(super) dictionary: Distinct<'c>,
     /// Indexes of the dictionary.
-    pub(super) codes: Vec<u64>,
-    known: HashMap<&'c str, u64>,
+    pub(super) codes: Short<u64>,
 }
 
 impl<'c> Column<'c> {
+    #[inline]
     pub(super) fn with_capacity(rows: usize) -> Self {
         Self {
-            dictionary: Vec::new(),
-            codes: Vec::with_capacity(rows),
-            known: HashMap::with_capacity(rows),
+            dictionary: Distinct {
+                texts: Short::with_capacity(rows),
+                codes: (rows > SHORT_ROWS_MAX).then(|| HashMap::with_capacity(rows)),
+            },
+            codes: Short::with_capacity(rows),
         }
     }
 
     #[inline]
     pub(super) fn push(&mut self, text: &'c str) {
-        let code = self.known.entry(text).or_insert_with(|| {
-            self.dictionary.push(text);
-            self.dictionary.len() as u64 - 1
-        });
-        self.codes.push(*code);
+        self.codes.push(self.dictionary.code(text) as u64);
     }
 }
 

@@ -299,7 +299,8 @@ impl Chunk {
 
     /// The signed number of values in a chunk of lines.
     pub(crate) fn values(&self) -> i64 {
-        let meters = Vec::from_iter(self.shapes().map(|shape| meters_of(shape).count() as i64));
+        let meters =
+            numbers::Short::from_iter(self.shapes().map(|shape| meters_of(shape).count() as i64));
         let values = |slot: &Slot| slot.count.wrapping_mul(meters[slot.shape as usize]);
         self.slots.iter().map(values).fold(0, i64::wrapping_add)
     }

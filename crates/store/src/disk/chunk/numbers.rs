@@ -7,7 +7,14 @@
 //! numbers have width 0. If an outlier makes LEB128 shorter, the width is 255 and the differences
 //! are LEB128. The reader knows the number of values.
 
+use smallvec::SmallVec;
+
 use crate::util::bytes::{Cursor, put_varint};
+
+/// A column that needs no allocation if it is short. A small tenant's chunks have a few rows, and
+/// allocating their columns would cost more than decoding them.
+pub(crate) type Short<T> = SmallVec<[T; SHORT_ROWS_MAX]>;
+pub(super) const SHORT_ROWS_MAX: usize = 8;
 
 /// The widest packed number: with the bits of an unfinished byte, it must fit in a `u64`.
 const WIDTH_MAX: u32 = 56;
@@ -41,31 +48,65 @@ pub(super) fn put(out: &mut Vec<u8>, numbers: &[u64]) {
 }
 
 /// Decodes a column of `count` numbers; `None` if the bytes are malformed.
-pub(super) fn take(cursor: &mut Cursor<'_>, count: usize) -> Option<Vec<u64>> {
-    let mut numbers = vec![cursor.varint()?; count];
+#[inline]
+pub(super) fn take(cursor: &mut Cursor<'_>, count: usize) -> Option<Short<u64>> {
+    take_as(cursor, count, |number| number)
+}
+
+/// Like `take`, and converts each number.
+#[inline]
+pub(super) fn take_as<T: Copy>(
+    cursor: &mut Cursor<'_>,
+    count: usize,
+    convert: impl Fn(u64) -> T,
+) -> Option<Short<T>> {
+    let least = cursor.varint()?;
+    let mut numbers = Short::from_elem(convert(least), count);
     match cursor.u8()? {
         0 => {}
         VARINTS => {
             for number in &mut numbers {
-                *number = number.wrapping_add(cursor.varint()?);
+                *number = convert(least.wrapping_add(cursor.varint()?));
             }
         }
         width => {
             let width = Some(usize::from(width)).filter(|width| *width <= WIDTH_MAX as usize)?;
-            // With the padding, each number is one unaligned load.
-            let padded = [
-                cursor.take((count * width).div_ceil(8))?,
-                &[0; size_of::<u64>()],
-            ]
-            .concat();
+            let packed = cursor.take((count * width).div_ceil(8))?;
             for (index, number) in numbers.iter_mut().enumerate() {
                 let bit = index * width;
-                let word = u64::from_le_bytes(*padded[bit / 8..].first_chunk()?);
-                *number = number.wrapping_add(word >> (bit % 8) & ((1 << width) - 1));
+                let difference = first_word(&packed[bit / 8..]) >> (bit % 8) & ((1 << width) - 1);
+                *number = convert(least.wrapping_add(difference));
             }
         }
     }
     Some(numbers)
+}
+
+/// Like `take`, for lengths or indexes, which must be less than `bound`.
+#[inline]
+pub(super) fn take_below(
+    cursor: &mut Cursor<'_>,
+    count: usize,
+    bound: usize,
+) -> Option<Short<usize>> {
+    let numbers = take_as(cursor, count, |number| {
+        number.try_into().unwrap_or(usize::MAX)
+    })?;
+    numbers
+        .iter()
+        .all(|number| *number < bound)
+        .then_some(numbers)
+}
+
+/// Up to eight bytes as a little-endian number.
+#[inline]
+fn first_word(bytes: &[u8]) -> u64 {
+    match bytes.first_chunk() {
+        Some(word) => u64::from_le_bytes(*word),
+        None => bytes
+            .iter()
+            .rfold(0, |word, byte| word << 8 | u64::from(*byte)),
+    }
 }
 
 /// Decodes a LEB128 length or count.
@@ -104,7 +145,7 @@ mod tests {
             let mut bytes = Vec::new();
             put(&mut bytes, &numbers);
             let mut cursor = Cursor::new(&bytes);
-            prop_assert_eq!(take(&mut cursor, numbers.len()), Some(numbers));
+            prop_assert_eq!(take(&mut cursor, numbers.len()), Some(numbers.into()));
             prop_assert_eq!(cursor.remaining(), 0);
         }
     }

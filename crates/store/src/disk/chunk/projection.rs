@@ -10,7 +10,7 @@ use hashbrown::HashSet;
 
 use super::codec::{Columns, Decoder, FixedColumns, decode_dimension, is_legacy};
 use super::dimensions::{Column, Schema};
-use super::numbers::take_bytes;
+use super::numbers::{Short, take_bytes};
 use super::summary::{Field, Stretch};
 use super::texts::Texts;
 use super::{Chunk, Kind, Slot, amounts, meters_of, names_of, wide};
@@ -33,14 +33,14 @@ pub(crate) struct Dimension {
     /// The last text is empty, and stands for a missing dimension. Texts may repeat.
     pub(crate) texts: Texts,
     /// For each row, an index of `texts`.
-    pub(crate) codes: Vec<usize>,
+    pub(crate) codes: Short<usize>,
 }
 
 impl Dimension {
     /// Spreads the codes of the rows that have the dimension over all rows.
     fn new(
         mut texts: Texts,
-        codes: Vec<usize>,
+        codes: Short<usize>,
         is_present: impl ExactSizeIterator<Item = bool>,
     ) -> Self {
         let missing = texts.len();
@@ -76,12 +76,12 @@ impl Dimension {
 /// See the module documentation. Each column has one element per row.
 pub(crate) struct Projection {
     pub(crate) kind: Kind,
-    pub(crate) times_ms: Vec<u64>,
-    revisions: Vec<u64>,
-    pub(crate) counts: Vec<i64>,
-    pub(crate) has_meter: Vec<bool>,
+    pub(crate) times_ms: Short<u64>,
+    revisions: Short<u64>,
+    pub(crate) counts: Short<i64>,
+    pub(crate) has_meter: Short<bool>,
     /// Whether the row has the meter and passes the filter.
-    pub(crate) matches: Vec<bool>,
+    pub(crate) matches: Short<bool>,
     /// Ends at the last row that [has a value](Self::has_value), and is 0 for the other rows. A
     /// negative line has the value of the line that it cancels.
     pub(crate) values: Vec<Decimal>,
@@ -128,7 +128,11 @@ impl Wanted<'_> {
     }
 
     /// For each shape that has the meter, the index of the wanted amount.
-    fn indexes<'s>(&self, shapes: impl Iterator<Item = &'s str>, kind: Kind) -> Vec<Option<usize>> {
+    fn indexes<'s>(
+        &self,
+        shapes: impl Iterator<Item = &'s str>,
+        kind: Kind,
+    ) -> Short<Option<usize>> {
         let field = self
             .field
             .filter(|_| kind == Kind::Summary)
@@ -140,8 +144,8 @@ impl Wanted<'_> {
     }
 
     /// Computes [`Projection::matches`].
-    fn matches(&self, has_meter: &[bool], dimensions: &[Dimension]) -> Vec<bool> {
-        let mut matches = has_meter.to_vec();
+    fn matches(&self, has_meter: &[bool], dimensions: &[Dimension]) -> Short<bool> {
+        let mut matches = Short::from_slice(has_meter);
         for (column, allowed) in &self.filter {
             let Dimension { texts, codes } = &dimensions[*column];
             let passes: Vec<_> = texts.iter().map(|text| allowed.contains(text)).collect();
@@ -170,7 +174,7 @@ impl Wanted<'_> {
         let has_meter = slots
             .clone()
             .map(|slot| indexes[slot.shape as usize].is_some());
-        let has_meter: Vec<_> = has_meter.collect();
+        let has_meter: Short<_> = has_meter.collect();
         let dimensions = self
             .names
             .iter()
@@ -215,12 +219,12 @@ impl Wanted<'_> {
             .names
             .iter()
             .map(|_| take_bytes(cursor))
-            .collect::<Option<Vec<_>>>()?;
+            .collect::<Option<Short<_>>>()?;
         let decode = |name: &&str| {
             let column = schema.names.iter().position(|stored| stored == name);
             let shapes = schema.columns_of.iter();
             let in_shape =
-                Vec::from_iter(shapes.map(|own| column.is_some_and(|at| own.contains(&at))));
+                Short::from_iter(shapes.map(|own| column.is_some_and(|at| own.contains(&at))));
             let is_present = fixed.shape_of.iter().map(|shape| in_shape[*shape]);
             let (texts, codes) = match column {
                 Some(at) => {
@@ -236,7 +240,7 @@ impl Wanted<'_> {
 
 fn dimension_of(chunk: &Chunk, part: &[Slot], name: &str) -> Dimension {
     let position = |shape| names_of(shape).position(|other| other == name);
-    let positions = Vec::from_iter(chunk.shapes().map(position));
+    let positions = Short::from_iter(chunk.shapes().map(position));
     let (mut column, mut texts) = (Column::with_capacity(part.len()), Texts::default());
     for slot in part {
         if let Some(position) = positions[slot.shape as usize] {
@@ -247,7 +251,11 @@ fn dimension_of(chunk: &Chunk, part: &[Slot], name: &str) -> Dimension {
             );
         }
     }
-    column.dictionary.iter().for_each(|text| texts.push(text));
+    column
+        .dictionary
+        .texts
+        .iter()
+        .for_each(|text| texts.push(text));
     let codes = column.codes.into_iter().map(|code| code as usize).collect();
     let is_present = part
         .iter()
@@ -268,7 +276,7 @@ impl Decoder for Wanted<'_> {
         let fixed = FixedColumns::take(cursor, kind)?;
         let indexes = self.indexes(fixed.shapes.iter(), kind);
         let has_meter = fixed.shape_of.iter().map(|shape| indexes[*shape].is_some());
-        let has_meter: Vec<_> = has_meter.collect();
+        let has_meter: Short<_> = has_meter.collect();
         let dimensions = self.take_dimensions(cursor, &fixed)?;
         let amounts_per_row = fixed.amounts_per_row(kind);
         let mut rows = Projection {

@@ -150,7 +150,7 @@ impl Grouping {
         let mut columns = Vec::new();
         for (name, column) in lines.schema.names.iter().zip(&lines.columns) {
             let is_kept = self.keeps(name);
-            (!is_kept || column.dictionary.len() <= groups_max).then_some(())?;
+            (!is_kept || column.dictionary.texts.len() <= groups_max).then_some(())?;
             columns.push(if is_kept {
                 column.codes.iter()
             } else {
@@ -245,7 +245,7 @@ impl Summary {
         for (name, column) in lines.schema.names.iter().zip(&lines.columns) {
             if self.grouping.keeps(name) {
                 let most = self.cardinalities.entry((*name).to_owned()).or_default();
-                *most = column.dictionary.len().max(*most);
+                *most = column.dictionary.texts.len().max(*most);
             }
         }
         let groups_max = GROUPS_MAX.min(self.lines.max(STRETCH_LINES_MIN) / LINES_PER_GROUP_MIN);

@@ -13,11 +13,11 @@ use std::cell::RefCell;
 use zstd::bulk::{Compressor, Decompressor};
 use zstd::zstd_safe::CParameter;
 
-use super::numbers::{self, length, put_bytes, take_bytes};
+use super::numbers::{self, Short, length, put_bytes, take_bytes};
 use crate::util::bytes::Cursor;
 
-/// Fewer bytes are not worth a call of zstd.
-const COMPRESSED_BYTES_MIN: usize = 128;
+/// Fewer bytes are not worth a call of zstd, which takes microseconds to build its tables.
+const COMPRESSED_BYTES_MIN: usize = 256;
 /// The fastest level that has entropy coding, which is all that random ids gain from.
 const ZSTD_LEVEL: i32 = 1;
 /// Shorter matches occur by chance among digits, and cost more than their literals.
@@ -32,7 +32,7 @@ thread_local! {
 #[derive(Debug, Default)]
 pub(crate) struct Texts {
     joined: String,
-    ends: Vec<usize>,
+    ends: Short<usize>,
 }
 
 impl Texts {
@@ -64,28 +64,25 @@ impl Texts {
     /// Decodes `count` texts of at most `bytes_max` each; `None` if the bytes are malformed.
     pub(super) fn take(cursor: &mut Cursor<'_>, count: usize, bytes_max: usize) -> Option<Self> {
         let prefix = take_bytes(cursor)?;
-        let suffix_max = bytes_max.checked_sub(prefix.len())? as u64;
-        let lengths = numbers::take(cursor, count)?;
-        lengths
-            .iter()
-            .all(|bytes| *bytes <= suffix_max)
-            .then_some(())?;
-        let suffixes = take_compressed(cursor, lengths.iter().sum::<u64>() as usize)?;
-        let mut end = 0;
-        let ends = Vec::from_iter(lengths.iter().map(|bytes| {
-            end += prefix.len() + *bytes as usize;
-            end
-        }));
+        let suffix_max = bytes_max.checked_sub(prefix.len())?;
+        let lengths = numbers::take_below(cursor, count, suffix_max + 1)?;
+        let suffixes = take_compressed(cursor, lengths.iter().sum())?;
         let joined = if prefix.is_empty() {
             suffixes.into_owned()
         } else {
-            let (mut joined, mut suffixes) = (Vec::with_capacity(end), Cursor::new(&suffixes));
-            for bytes in lengths {
+            let mut joined = Vec::with_capacity(count * prefix.len() + suffixes.len());
+            let mut suffixes = Cursor::new(&suffixes);
+            for bytes in &lengths {
                 joined.extend_from_slice(prefix);
-                joined.extend_from_slice(suffixes.take(bytes as usize)?);
+                joined.extend_from_slice(suffixes.take(*bytes)?);
             }
             joined
         };
+        let (mut ends, mut passed) = (lengths, 0);
+        for end in &mut ends {
+            passed += prefix.len() + *end;
+            *end = passed;
+        }
         let joined = String::from_utf8(joined).ok()?;
         (ends.iter().all(|end| joined.is_char_boundary(*end))).then_some(Self { joined, ends })
     }
@@ -113,8 +110,12 @@ pub(super) struct TextEncoder {
 }
 
 impl TextEncoder {
-    pub(super) fn put(&mut self, out: &mut Vec<u8>, texts: &[&str]) {
-        let prefix = common_prefix(texts);
+    pub(super) fn put<'t>(
+        &mut self,
+        out: &mut Vec<u8>,
+        texts: impl Iterator<Item = &'t str> + Clone,
+    ) {
+        let prefix = common_prefix(texts.clone());
         self.lengths.clear();
         self.plain.clear();
         for text in texts {
@@ -156,9 +157,11 @@ impl TextEncoder {
 }
 
 /// The bytes with which all texts begin. A single text has no prefix, so that zstd can compress it.
-fn common_prefix<'t>(texts: &[&'t str]) -> &'t [u8] {
-    let mut prefix = texts.get(1).map_or(&[][..], |text| text.as_bytes());
-    for text in texts {
+fn common_prefix<'t>(mut texts: impl Iterator<Item = &'t str> + Clone) -> &'t [u8] {
+    let mut prefix = texts.clone().nth(1).unwrap_or_default().as_bytes();
+    while !prefix.is_empty()
+        && let Some(text) = texts.next()
+    {
         let equal = prefix
             .iter()
             .zip(text.as_bytes())

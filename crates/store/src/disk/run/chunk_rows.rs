@@ -88,7 +88,7 @@ impl StoredChunk {
             Some(last) => put_sort_key(&mut key, last),
             None => key.push(BEYOND),
         }
-        let mut content = Vec::with_capacity(chunk.chunk.content_bytes() + 64);
+        let mut content = Vec::with_capacity(chunk.chunk.content_bytes() + 128);
         content.push(bounds.after.is_some().into());
         bounds.after.inspect(|key| put_sort_key(&mut content, *key));
         encoder.encode(chunk, kind, &mut content);

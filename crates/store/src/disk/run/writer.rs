@@ -3,6 +3,7 @@
 //! Invariant: a run that [`RunWriter::finish`] returns is on disk completely, and its keys and
 //! rows ascend. Its name becomes durable when the manifest is written.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::block::{self, BLOCK_BYTES, BlockBuilder};
@@ -183,7 +184,7 @@ impl RunWriter {
     /// Appends the next chunk, in pieces that fill their blocks.
     pub(crate) fn push_chunk(&mut self, chunk: &StoredChunk) -> Result<(), StoreError> {
         self.has_chunks = true;
-        let (mut key, mut rest) = (chunk.key.clone(), &chunk.value[..]);
+        let (mut key, mut rest) = (Cow::from(&chunk.key), &chunk.value[..]);
         for next in 1.. {
             if self.row_block.room(&key) < PIECE_BYTES_MIN.min(rest.len()) {
                 self.end_row_block()?;
@@ -194,7 +195,7 @@ impl RunWriter {
             if rest.is_empty() {
                 break;
             }
-            key = StoredChunk::piece_key(&chunk.key, next);
+            key = StoredChunk::piece_key(&chunk.key, next).into();
         }
         Ok(())
     }
