@@ -22,14 +22,12 @@
 //!
 //! Summaries have neither ids nor hashes.
 
-use super::dimensions::{Column, Schema, SplitChunk};
-use super::numbers::{self, Short, length, put_bytes, take_bytes};
+use super::dimensions::{Column, SplitChunk};
+use super::numbers::{self, Short, length, put_bytes};
 use super::texts::{TextEncoder, Texts};
-use super::{Chunk, ChunkRow, Kind, NO_HASH, Slot, amounts, legacy, meters_of, names_of, wide};
+use super::{Chunk, Kind, Slot, legacy, meters_of, names_of, rows, wide};
 use crate::util::bytes::{Cursor, put_varint};
-use headcount_model::{
-    DIMENSION_BYTES_MAX, DIMENSIONS_MAX, ItemHash, VERSION_BYTES_MAX, push_text,
-};
+use headcount_model::{DIMENSION_BYTES_MAX, DIMENSIONS_MAX, VERSION_BYTES_MAX};
 
 const MARKER: u8 = 0;
 /// A row takes at least one byte, except in summaries without sums. A chunk has fewer such rows.
@@ -52,7 +50,7 @@ pub(crate) trait Decoder {
 pub(crate) enum Columns {
     /// All but ids and hashes.
     Versions,
-    /// What [`Chunk::rows_of`] and digests need: ids, and the hashes of rows without one.
+    /// What digests need: ids, and the hashes of rows without one.
     Ids,
     /// What merges need: all hashes.
     Hashes,
@@ -66,7 +64,7 @@ impl Decoder for Columns {
         let mut chunk = if is_legacy(bytes) {
             legacy::decode(bytes, kind, with_ids)?
         } else {
-            decode_rows(bytes, kind, with_ids)?
+            rows::decode(bytes, kind, with_ids)?
         };
         if *self == Self::Hashes {
             chunk.hash_ids();
@@ -161,19 +159,18 @@ impl Encoder {
     }
 }
 
-/// The columns before the dimensions, which every reader decodes.
-pub(super) struct FixedColumns<'b> {
+/// The columns before the amounts, which every reader decodes.
+pub(super) struct FixedColumns {
     pub(super) shapes: Texts,
     /// For each row, a valid index of `shapes`.
     pub(super) shape_of: Short<usize>,
     pub(super) times_ms: Short<u64>,
     pub(super) revisions: Short<u64>,
     pub(super) counts: Short<i64>,
-    pub(super) amounts: &'b [u8],
 }
 
-impl<'b> FixedColumns<'b> {
-    pub(super) fn take(cursor: &mut Cursor<'b>, kind: Kind) -> Option<Self> {
+impl FixedColumns {
+    pub(super) fn take(cursor: &mut Cursor<'_>, kind: Kind) -> Option<Self> {
         let rows_max = cursor.remaining() + EMPTY_ROWS_MAX;
         let _marker = cursor.u8()?;
         let rows = length(cursor).filter(|rows| (1..=rows_max).contains(rows))?;
@@ -190,7 +187,6 @@ impl<'b> FixedColumns<'b> {
             times_ms: take_times(cursor, rows, kind)?,
             revisions: numbers::take(cursor, rows)?,
             counts: numbers::take_as(cursor, rows, signed)?,
-            amounts: take_bytes(cursor)?,
         })
     }
 
@@ -229,61 +225,17 @@ pub(super) fn decode_dimension(bytes: &[u8], rows: usize) -> Option<(Texts, Shor
     Some((texts, codes))
 }
 
-fn decode_rows(bytes: &[u8], kind: Kind, with_ids: bool) -> Option<Chunk> {
-    let cursor = &mut Cursor::new(bytes);
-    let fixed = FixedColumns::take(cursor, kind)?;
-    let (schema, rows) = (Schema::of(fixed.shapes.iter()), fixed.shape_of.len());
-    let mut columns = Vec::with_capacity(schema.names.len());
-    for rows in schema.lengths(fixed.shape_of.iter().copied()) {
-        let (texts, codes) = decode_dimension(take_bytes(cursor)?, rows)?;
-        columns.push((texts, codes.into_iter()));
-    }
-    let ids = if with_ids {
-        Some(Texts::take(cursor, rows, super::ID_BYTES_MAX)?)
-    } else {
-        None
-    };
-    let (mut chunk, mut texts) = (Chunk::default(), String::new());
-    chunk.slots.reserve_exact(rows);
-    chunk.amounts.reserve_exact(fixed.amounts.len());
-    chunk
-        .texts
-        .reserve(2 * ids.as_ref().map_or(0, Texts::bytes));
-    let (mut packed, amounts_per_row) = (fixed.amounts, fixed.amounts_per_row(kind));
-    for (at, &shape) in fixed.shape_of.iter().enumerate() {
-        texts.clear();
-        for column in &schema.columns_of[shape] {
-            let (dictionary, codes) = &mut columns[*column];
-            push_text(&mut texts, dictionary.get(codes.next()?));
-        }
-        let id = ids.as_ref().map(|ids| ids.get(at));
-        chunk.push(&ChunkRow {
-            hash: if id == Some("") {
-                ItemHash(cursor.array()?)
-            } else {
-                NO_HASH
-            },
-            id: id.unwrap_or_default(),
-            shape: fixed.shapes.get(shape),
-            texts: &texts,
-            revision: fixed.revisions[at],
-            time_ms: fixed.times_ms[at],
-            amounts: amounts::split_off(&mut packed, amounts_per_row[shape])?,
-            count: fixed.counts[at],
-        });
-        u32::try_from(chunk.texts.len()).ok()?;
-    }
-    (packed.is_empty() && (!with_ids || cursor.remaining() == 0)).then_some(chunk)
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::disk::chunk::ChunkRow;
     use crate::disk::chunk::projection::{Projection, Wanted};
+    use crate::disk::chunk::record::Record;
+    use crate::disk::chunk::rows::ForLookups;
     use crate::disk::chunk::summary::Field;
-    use headcount_model::{Decimal, Version};
+    use headcount_model::{Decimal, ItemHash, Version};
 
     fn version() -> impl Strategy<Value = Version> {
         let values = prop::collection::btree_map("[a-c]", any::<i64>(), 1..3);
@@ -323,6 +275,30 @@ mod tests {
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(48))]
+
+        #[test]
+        fn a_lookup_finds_all_rows_of_its_id_and_damage_causes_no_panic(
+            rows in prop::collection::vec((version(), "[a-p]", any::<bool>()), 1..40),
+            (at, byte) in (any::<prop::sample::Index>(), any::<u8>()),
+        ) {
+            let (mut chunk, mut buffer, mut bytes) = (Chunk::default(), Vec::new(), Vec::new());
+            for (version, id, has_text) in &rows {
+                let text = if *has_text { id } else { "" };
+                chunk.push(&ChunkRow::new(ItemHash::of_id(id), text, version, &mut buffer));
+            }
+            chunk.sort(Kind::Record);
+            Encoder::default().encode(&chunk.split(), Kind::Record, &mut bytes);
+            let intact = ForLookups.decode(&bytes, Kind::Record).expect("decoded");
+            *at.get_mut(&mut bytes) = byte;
+            let damaged = ForLookups.decode(&bytes, Kind::Record);
+            for hash in ('a'..='q').map(|id| ItemHash::of_id(&id.to_string())) {
+                let (mut found, mut expected) = (Record::default(), Record::default());
+                chunk.rows().filter(|row| row.hash == hash).for_each(|row| expected.add_row(&row));
+                intact.add_record(hash, &mut found).expect("intact");
+                prop_assert_eq!(&found, &expected);
+                damaged.as_ref().and_then(|damaged| damaged.add_record(hash, &mut found));
+            }
+        }
 
         #[test]
         fn a_chunk_survives_the_round_trip_and_damage_causes_no_panic(

@@ -15,6 +15,7 @@ mod legacy;
 mod numbers;
 pub(crate) mod projection;
 pub(crate) mod record;
+pub(crate) mod rows;
 pub(crate) mod summary;
 pub(crate) mod texts;
 
@@ -309,24 +310,6 @@ impl Chunk {
     pub(crate) fn partition_point(&self, kind: Kind, is_before: impl Fn(SortKey) -> bool) -> usize {
         let key = |slot: &Slot| SortKey::of(kind, slot.time_ms, slot.hash);
         self.slots.partition_point(|slot| is_before(key(slot)))
-    }
-
-    /// Binary-searches a sorted chunk of records for the rows with `hash`. Ids are hashed as they
-    /// are probed, so the chunk can be decoded without its hashes.
-    pub(crate) fn rows_of(&self, hash: ItemHash) -> impl Iterator<Item = ChunkRow<'_>> {
-        let hash_of = |slot: &Slot| {
-            if slot.id.is_empty() {
-                slot.hash
-            } else {
-                ItemHash::of_id(&self.texts[wide(&slot.id)])
-            }
-        };
-        let first = self.slots.partition_point(|slot| hash_of(slot) < hash);
-        let found = (first..self.len()).take_while(move |at| hash_of(&self.slots[*at]) == hash);
-        found.map(move |at| ChunkRow {
-            hash,
-            ..self.row(at)
-        })
     }
 
     #[inline]

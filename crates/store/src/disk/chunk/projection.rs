@@ -209,7 +209,7 @@ impl Wanted<'_> {
     fn take_dimensions(
         &self,
         cursor: &mut Cursor<'_>,
-        fixed: &FixedColumns<'_>,
+        fixed: &FixedColumns,
     ) -> Option<Vec<Dimension>> {
         if self.names.is_empty() {
             return Some(Vec::new());
@@ -273,7 +273,7 @@ impl Decoder for Wanted<'_> {
             return Some(self.project(&Columns::Versions.decode(bytes, kind)?, kind));
         }
         let cursor = &mut Cursor::new(bytes);
-        let fixed = FixedColumns::take(cursor, kind)?;
+        let (fixed, mut packed) = (FixedColumns::take(cursor, kind)?, take_bytes(cursor)?);
         let indexes = self.indexes(fixed.shapes.iter(), kind);
         let has_meter = fixed.shape_of.iter().map(|shape| indexes[*shape].is_some());
         let has_meter: Short<_> = has_meter.collect();
@@ -291,7 +291,7 @@ impl Decoder for Wanted<'_> {
         };
         let shapes = &fixed.shape_of[..self.valued_rows(&rows)];
         rows.values.reserve_exact(shapes.len());
-        let (mut packed, mut skipped) = (fixed.amounts, 0);
+        let mut skipped = 0;
         for (at, &shape) in shapes.iter().enumerate() {
             if let Some(index) = indexes[shape].filter(|_| rows.has_value(at)) {
                 rows.values

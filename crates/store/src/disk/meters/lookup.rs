@@ -8,8 +8,8 @@
 use std::sync::Arc;
 
 use crate::StoreError;
-use crate::disk::chunk::codec::Columns;
 use crate::disk::chunk::record::Record;
+use crate::disk::chunk::rows::ForLookups;
 use crate::disk::chunk::{Kind, SortKey};
 use crate::disk::memtable::Memtable;
 use crate::disk::run::Run;
@@ -34,12 +34,12 @@ pub(super) fn may_have(runs: &[Arc<Run>], tenant: &TenantName, hash: ItemHash) -
 }
 
 /// See the module documentation. Lookups in ascending order read each chunk once.
-pub(crate) struct RecordLookup<'r>(Vec<ChunkReader<'r>>);
+pub(crate) struct RecordLookup<'r>(Vec<ChunkReader<'r, ForLookups>>);
 
 impl<'r> RecordLookup<'r> {
     pub(crate) fn new(runs: &'r [Arc<Run>]) -> Self {
         let runs = runs.iter().rev().filter(|run| run.has_chunks);
-        let reader = |run: &'r Arc<Run>| ChunkReader::new(run, Kind::Record, &Columns::Ids, 1);
+        let reader = |run: &'r Arc<Run>| ChunkReader::new(run, Kind::Record, &ForLookups, 1);
         Self(runs.map(reader).collect())
     }
 
@@ -62,10 +62,11 @@ impl<'r> RecordLookup<'r> {
         }
         let fingerprint = fingerprint(&ids, hash);
         for reader in &mut self.0 {
-            if passes_filter(reader.run, fingerprint) {
-                let chunk = reader.seek(tenant, SortKey { time_ms: 0, hash })?;
-                let rows = chunk.iter().flat_map(|chunk| chunk.rows_of(hash));
-                rows.for_each(|row| record.add_row(&row));
+            if passes_filter(reader.run, fingerprint)
+                && let Some(chunk) = reader.seek(tenant, SortKey { time_ms: 0, hash })?
+            {
+                let added = chunk.add_record(hash, &mut record);
+                added.ok_or_else(|| reader.bad_chunk())?;
             }
         }
         Ok(record)

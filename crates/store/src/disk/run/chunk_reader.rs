@@ -182,7 +182,7 @@ impl<'r, D: Decoder> ChunkReader<'r, D> {
         decoded.ok_or_else(|| self.rows.bad_row())
     }
 
-    /// The error for a chunk whose rows are out of order.
+    /// The error for a chunk whose rows are malformed or out of order.
     #[cold]
     pub(crate) fn bad_chunk(&self) -> StoreError {
         self.rows.bad_row()
