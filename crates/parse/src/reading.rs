@@ -93,7 +93,7 @@ pub(crate) struct ReadingFields<'a> {
 }
 
 /// Values or dimensions with their names.
-type Named<'a, T> = SmallVec<[(Cow<'a, str>, T); 4]>;
+type Named<'a, T> = SmallVec<[(Cow<'a, str>, T); DIMENSIONS_MAX]>;
 
 impl<'r> ReadingShape<'r> {
     pub(crate) fn new(rules: ReadingRules<'r>, are_cloud_events: bool) -> Self {

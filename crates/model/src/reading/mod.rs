@@ -182,7 +182,7 @@ impl Version {
         {
             return Err(ReadingError::Range);
         }
-        let mut text = String::with_capacity(128);
+        let mut text = String::with_capacity(512);
         push_names(&mut text, values.iter().map(|(name, _)| name.as_ref()));
         push_names(&mut text, dimensions.clone().map(|(name, _)| name));
         for (_, dimension) in dimensions {

@@ -27,8 +27,9 @@ use headcount_model::{ITEM_ID_CHARS_MAX, ItemHash, Version, VersionParts, names_
 
 /// The maximum size of an id.
 const ID_BYTES_MAX: usize = 4 * ITEM_ID_CHARS_MAX;
-/// Rows share the texts of their dimensions if these are equal and at least this long.
-const SHARED_BYTES_MIN: usize = 96;
+/// Rows share the texts of their dimensions if these are equal and at least this long. The search
+/// costs more than copying a shorter text, such as eight short values with a UUID and a trace id.
+const SHARED_BYTES_MIN: usize = 192;
 
 /// The hash of rows that have none, or whose hash was not decoded.
 pub(crate) const NO_HASH: ItemHash = ItemHash([0; _]);
@@ -232,6 +233,16 @@ impl Chunk {
             amounts: Vec::with_capacity(amount_bytes),
             ..Self::default()
         }
+    }
+
+    /// An empty chunk with room for as many similar rows as this one has.
+    pub(crate) fn successor(&self) -> Self {
+        let with_slack = |bytes: usize| bytes + bytes / 16;
+        Self::with_capacity(
+            self.len(),
+            with_slack(self.texts.len()),
+            with_slack(self.amounts.len()),
+        )
     }
 
     #[inline]

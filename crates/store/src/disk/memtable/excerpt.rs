@@ -34,7 +34,7 @@ pub(super) fn shape_rows_bytes(shape: &str) -> usize {
 }
 
 /// A chunk of lines. Once full, it is sorted and gets a summary.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub(crate) struct LineChunk {
     pub(crate) lines: Arc<Chunk>,
     pub(crate) summary: Option<Arc<Chunk>>,
@@ -61,6 +61,13 @@ pub(super) struct Size {
 }
 
 impl Size {
+    /// Starts the chunk after `full`. Growing each chunk by doubling would copy all rows again.
+    fn start(&mut self, full: Option<&Arc<Chunk>>, halves: usize) -> Arc<Chunk> {
+        let chunk = full.map(|full| full.successor()).unwrap_or_default();
+        self.memory_bytes += halves * chunk.memory_bytes() / 2;
+        Arc::new(chunk)
+    }
+
     /// Appends a row to a chunk, whose memory is charged `halves / 2` times.
     #[inline]
     fn push(&mut self, chunk: &mut Arc<Chunk>, row: &ChunkRow<'_>, halves: usize) {
@@ -102,7 +109,7 @@ impl TenantChunks {
             .last()
             .is_none_or(|chunk| chunk.len() == CHUNK_ROWS)
         {
-            self.records.push(Arc::default());
+            self.records.push(self.size.start(self.records.last(), 3));
             self.size.memory_bytes += 2 * OVERHEAD_BYTES;
         }
         let last = self.records.len() - 1;
@@ -117,7 +124,13 @@ impl TenantChunks {
             .last()
             .is_none_or(|chunk| chunk.summary.is_some())
         {
-            self.lines.push(LineChunk::default());
+            let lines = self
+                .size
+                .start(self.lines.last().map(|full| &full.lines), 2);
+            self.lines.push(LineChunk {
+                lines,
+                summary: None,
+            });
             self.size.memory_bytes += OVERHEAD_BYTES;
         }
         let last = self.lines.len() - 1;
