@@ -105,9 +105,11 @@
 //!
 //! # Compaction
 //!
-//! See `compaction`: four runs of a tier become one run of the next. With n keys and flushes of m
-//! keys, there are at most about 3·log₄(n/m) runs (plus the inputs of running compactions), and a
-//! key is rewritten log₄(n/m) times. A compaction streams: it needs memory for some blocks of each
+//! See `tiers`: four runs of a tier become one run of the next, or eight in a store of readings.
+//! With n keys and flushes of m keys, a fanout of four leaves at most about 3·log₄(n/m) runs (plus
+//! the inputs of running compactions), and rewrites a key log₄(n/m) times.
+//!
+//! A compaction streams: it needs memory for some blocks of each
 //! input, and for the index and filter of its output in addition to those of the inputs. Smaller
 //! compactions preempt larger ones. Readers hold references to the runs that they read; after the
 //! last one, the compaction thread removes an obsolete run, and frees its space in slices.

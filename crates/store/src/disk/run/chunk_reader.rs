@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::Run;
+use super::block::BLOCK_BYTES;
 use super::chunk_rows::{BEYOND, Bounds, StoredChunk, put_sort_key};
 use super::row_reader::RowReader;
 use super::section::{Section, past, tenant_of};
@@ -190,6 +191,12 @@ impl<'r, D: Decoder> ChunkReader<'r, D> {
 }
 
 impl Run {
+    /// About how many bytes its chunks take. Reads only the index.
+    pub(crate) fn chunk_bytes(&self) -> u64 {
+        let first = self.rows.block_of(&[Section::Records as u8]);
+        (self.rows.blocks() - first) * BLOCK_BYTES as u64
+    }
+
     /// About how many blocks hold a tenant's lines within `times_ms`. Reads only the index.
     pub(crate) fn line_blocks(&self, tenant: &TenantName, times_ms: &Range<u64>) -> u64 {
         let mut key = Kind::Line.prefix(tenant.as_str());

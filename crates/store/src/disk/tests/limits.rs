@@ -2,8 +2,8 @@
 //!
 //! Invariant: its numbers are those of the constants.
 
-use crate::disk::engine::background::compaction::MERGED_MAX;
 use crate::disk::engine::background::flush::RUNS_MAX;
+use crate::disk::engine::background::tiers::MERGED_MAX;
 use crate::disk::files::record::PAYLOAD_BYTES_MAX;
 use crate::disk::{
     COLD_EPOCH_BYTES, DiskOptions, FILES_MAX, LIVE_EPOCHS_MAX_DEFAULT, RUN_KEY_BYTES_MAX,

@@ -4,11 +4,8 @@
 //! mark (the tenant's tombstone) is already in a run, because a backup has no journal. Its inputs
 //! stay in the version and the manifest until its output has replaced them.
 //!
-//! Runs are tiered by size. Each tier is [`FANOUT`] times the one below, and once a tier has
-//! `FANOUT` runs they are compacted into one. A key is therefore rewritten about log₄(number of
-//! flushes) times. Runs share no keys and have no order among them, so any runs of a tier can be
-//! compacted together. A large compaction pauses every few thousand keys to let a smaller one run
-//! first, so the small runs of new keys never accumulate behind it.
+//! [`Tiers`] picks the inputs. A large compaction pauses every few thousand keys to let a smaller
+//! one run first, so the small runs of new keys never accumulate behind it.
 //!
 //! A compaction needs the disk space of its inputs a second time until it ends, and does not free
 //! space for others. Therefore it starts only if its output and the reserve have space, waits while
@@ -22,6 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::flush;
+use super::tiers::{StoreSize, Tiers};
 use crate::StoreError;
 use crate::disk::engine::shared::{Shared, Version};
 use crate::disk::files::manifest::RunEntry;
@@ -33,37 +31,8 @@ use crate::disk::run::writer::RunWriter;
 use crate::disk::run::{self, Run, kinds};
 use headcount_model::{ErasedTenants, GroupName, Horizon};
 
-/// Number of runs of one tier that are compacted into one.
-pub(crate) const FANOUT: u64 = 4;
-/// Number of keys at which the second tier begins, divided by [`FANOUT`]. It must not depend on the
-/// size of a memtable: flushes may be much smaller, and all runs of the lowest tier are rewritten
-/// each time that it has [`FANOUT`] of them.
-const TIER_KEYS: u64 = 1 << 14;
-/// Maximum number of inputs of a compaction.
-pub(crate) const MERGED_MAX: usize = 8;
 /// Number of keys between two checks for smaller compactions and cancellation.
 const KEYS_BETWEEN_LOOKS: usize = 1 << 14;
-
-/// The tier of a run: 0 up to `base` keys, then one more for every factor of [`FANOUT`].
-fn tier(keys: u64, base: u64) -> u32 {
-    (keys / base.max(1)).max(1).ilog(FANOUT)
-}
-
-/// Picks the runs to compact: from the lowest tier below `tiers` that has enough runs that are not
-/// `busy`. Returns the tier and the numbers of the runs.
-fn pick(mut runs: Vec<RunEntry>, busy: &[u64], base: u64, tiers: u32) -> Option<(u32, Vec<u64>)> {
-    runs.retain(|run| !busy.contains(&run.number));
-    runs.sort_by_key(|run| run.keys);
-    let of_tiers = runs.chunk_by(|a, b| tier(a.keys, base) == tier(b.keys, base));
-    for runs in of_tiers {
-        let this = runs.first().map_or(0, |run| tier(run.keys, base));
-        if this < tiers && runs.len() as u64 >= FANOUT {
-            let chosen = runs.iter().take(MERGED_MAX).map(|run| run.number);
-            return Some((this, chosen.collect()));
-        }
-    }
-    None
-}
 
 /// Removes the files of the obsolete runs that nobody reads any more. Returns whether others are
 /// left.
@@ -106,20 +75,22 @@ pub(crate) fn is_done(shared: &Shared) -> bool {
 }
 
 pub(super) fn next_job(shared: &Shared, busy: &[u64], tiers: u32) -> Option<(u32, Vec<u64>)> {
-    let runs = shared
-        .version()
-        .runs
-        .iter()
-        .map(|run| RunEntry {
-            number: run.number,
-            keys: run.weight(),
-        })
-        .collect();
-    pick(runs, busy, tier_keys(shared), tiers)
+    let entry = |run: &Arc<Run>| RunEntry {
+        number: run.number,
+        keys: run.weight(),
+    };
+    let runs = shared.version().runs.iter().map(entry).collect();
+    tiers_of(shared).pick(runs, busy, tiers)
 }
 
-fn tier_keys(shared: &Shared) -> u64 {
-    TIER_KEYS.min(shared.options.memtable_keys_max() as u64)
+fn tiers_of(shared: &Shared) -> Tiers {
+    let runs = &shared.version().runs;
+    let sizes = StoreSize {
+        runs: runs.len(),
+        bytes: runs.iter().map(|run| run.disk_bytes()).sum(),
+        chunk_bytes: runs.iter().map(|run| run.chunk_bytes()).sum(),
+    };
+    Tiers::new(&sizes, shared.options.memtable_keys_max() as u64)
 }
 
 /// Compacts the runs of `job`. `busy` are the inputs of the compactions that wait for this one.
@@ -148,10 +119,7 @@ pub(crate) fn rewrite(
     reopened: &ErasedTenants,
     purged_before: Horizon,
 ) -> Result<(), StoreError> {
-    let tier = tier(
-        inputs.iter().map(|run| run.weight()).sum(),
-        tier_keys(shared),
-    );
+    let tier = tiers_of(shared).of(inputs.iter().map(|run| run.weight()).sum());
     let mut merge = Merge::new(shared, inputs, tier, Some(reopened))?;
     merge.purged_before = purged_before;
     merge.run(&mut Vec::new())
@@ -354,42 +322,4 @@ fn show_reopened(
     shared.count_cache.lock().forget(generation);
     shared.growth.lock().forget(reopened);
     committed.reopen(reopened, marks);
-}
-
-#[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-
-    use super::*;
-
-    proptest! {
-        #[test]
-        fn the_number_of_runs_stays_logarithmic(
-            flushes in prop::collection::vec(1_u64..=100, 1..400),
-        ) {
-            let base = 100;
-            let mut runs: Vec<RunEntry> = Vec::new();
-            let mut number = 0;
-            let mut total = 0;
-            let mut rewritten = 0;
-            for keys in flushes {
-                total += keys;
-                number += 1;
-                runs.push(RunEntry { number, keys });
-                while let Some((_, chosen)) = pick(runs.clone(), &[], base, u32::MAX) {
-                    let (inputs, rest): (Vec<_>, Vec<_>) =
-                        runs.into_iter().partition(|run| chosen.contains(&run.number));
-                    runs = rest;
-                    number += 1;
-                    let keys = inputs.iter().map(|run| run.keys).sum();
-                    rewritten += keys;
-                    runs.push(RunEntry { number, keys });
-                }
-                prop_assert_eq!(runs.iter().map(|run| run.keys).sum::<u64>(), total);
-                let tiers = u64::from(tier(total, base)) + 1;
-                prop_assert!(runs.len() as u64 <= tiers * (FANOUT - 1), "{runs:?}");
-            }
-            prop_assert!(rewritten <= total * 8, "{rewritten} keys rewritten of {total}");
-        }
-    }
 }

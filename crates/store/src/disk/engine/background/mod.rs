@@ -7,3 +7,4 @@ pub(crate) mod compaction_thread;
 pub(crate) mod flush;
 pub(crate) mod purge;
 pub(crate) mod purge_space;
+pub(crate) mod tiers;
