@@ -109,10 +109,10 @@
 //! With n keys and flushes of m keys, a fanout of four leaves at most about 3·log₄(n/m) runs (plus
 //! the inputs of running compactions), and rewrites a key log₄(n/m) times.
 //!
-//! A compaction streams: it needs memory for some blocks of each
-//! input, and for the index and filter of its output in addition to those of the inputs. Smaller
-//! compactions preempt larger ones. Readers hold references to the runs that they read; after the
-//! last one, the compaction thread removes an obsolete run, and frees its space in slices.
+//! A compaction streams: it needs memory for some blocks of each input, and for the index and
+//! filter of its output in addition to those of the inputs. Smaller compactions preempt larger
+//! ones. Readers hold references to the runs that they read; after the last one, the compaction
+//! thread removes an obsolete run, and frees its space in slices.
 //!
 //! # Deletion
 //!

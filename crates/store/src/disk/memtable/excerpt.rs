@@ -1,8 +1,8 @@
 //! A memtable's chunks of readings by tenant, and excerpts: snapshots of those chunks that are read
 //! without the memtable's lock.
 //!
-//! Invariant: an excerpt shows nothing of a later commit. Chunks are shared, and a tenant's last
-//! chunk is copied on write.
+//! Invariant: an excerpt shows nothing of a later commit. Chunks are shared, and a tenant's open
+//! chunks are copied on write.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -38,6 +38,8 @@ pub(super) fn shape_rows_bytes(shape: &str) -> usize {
 pub(crate) struct LineChunk {
     pub(crate) lines: Arc<Chunk>,
     pub(crate) summary: Option<Arc<Chunk>>,
+    /// Whether all lines are first versions, which also serve as the records of their ids.
+    pub(super) are_records: bool,
 }
 
 /// Identifies one tenant's lines in one memtable. Each default value is unique in the process.
@@ -54,33 +56,35 @@ impl Default for LinesId {
 /// The size of a tenant's chunks.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Size {
-    rows: usize,
-    content_bytes: usize,
-    /// Records are charged 1.5 times, because one of the two memtables has them copied for sorting.
+    run_bytes: usize,
     pub(super) memory_bytes: usize,
+}
+
+/// A chunk is charged 1.5 times, because one of the two memtables has its records copied to be
+/// sorted.
+fn charge(chunk: &Chunk) -> usize {
+    2 * OVERHEAD_BYTES + 3 * chunk.memory_bytes() / 2
 }
 
 impl Size {
     /// Starts the chunk after `full`. Growing each chunk by doubling would copy all rows again.
-    fn start(&mut self, full: Option<&Arc<Chunk>>, halves: usize) -> Arc<Chunk> {
+    fn start(&mut self, full: Option<&Arc<Chunk>>) -> Arc<Chunk> {
         let chunk = full.map(|full| full.successor()).unwrap_or_default();
-        self.memory_bytes += halves * chunk.memory_bytes() / 2;
+        self.memory_bytes += charge(&chunk);
         Arc::new(chunk)
     }
 
-    /// Appends a row to a chunk, whose memory is charged `halves / 2` times.
+    /// Appends a row, of which a run will have `copies`.
     #[inline]
-    fn push(&mut self, chunk: &mut Arc<Chunk>, row: &ChunkRow<'_>, halves: usize) {
-        let (memory, content) = (chunk.memory_bytes(), chunk.content_bytes());
+    fn push(&mut self, chunk: &mut Arc<Chunk>, row: &ChunkRow<'_>, copies: usize) {
+        let (memory, content) = (charge(chunk), chunk.content_bytes());
         let chunk = Arc::make_mut(chunk);
         chunk.push(row);
         if chunk.len() == CHUNK_ROWS {
             chunk.shrink_to_fit();
         }
-        self.rows += 1;
-        self.content_bytes += chunk.content_bytes() - content;
-        self.memory_bytes =
-            self.memory_bytes + halves * chunk.memory_bytes() / 2 - halves * memory / 2;
+        self.run_bytes += copies * (ROW_BYTES + chunk.content_bytes() - content);
+        self.memory_bytes = self.memory_bytes + charge(chunk) - memory;
     }
 }
 
@@ -88,6 +92,7 @@ impl Size {
 #[derive(Clone, Default)]
 pub(crate) struct TenantChunks {
     pub(super) records: Vec<Arc<Chunk>>,
+    /// The full chunks, then up to two open ones.
     pub(crate) lines: Vec<LineChunk>,
     pub(crate) lines_id: LinesId,
     /// The signed number of lines per shape (`meters/names`). Entries that reach 0 are kept.
@@ -109,43 +114,58 @@ impl TenantChunks {
             .last()
             .is_none_or(|chunk| chunk.len() == CHUNK_ROWS)
         {
-            self.records.push(self.size.start(self.records.last(), 3));
-            self.size.memory_bytes += 2 * OVERHEAD_BYTES;
+            self.records.push(self.size.start(self.records.last()));
         }
         let last = self.records.len() - 1;
-        self.size.push(&mut self.records[last], row, 3);
+        self.size.push(&mut self.records[last], row, 1);
         (last * CHUNK_ROWS + self.records[last].len() - 1) as u32
     }
 
+    /// The index of the open chunk whose lines are records, or of the one whose lines are not.
+    pub(super) fn open_lines(&self, are_records: bool) -> Option<usize> {
+        let newest_first = self.lines.iter().enumerate().rev();
+        let mut open = newest_first.take_while(|(_, chunk)| chunk.summary.is_none());
+        open.find_map(|(at, chunk)| (chunk.are_records == are_records).then_some(at))
+    }
+
+    /// All chunks whose rows are records.
+    pub(super) fn all_records(&self) -> impl Iterator<Item = &Arc<Chunk>> {
+        let shared = self.lines.iter().filter(|chunk| chunk.are_records);
+        self.records.iter().chain(shared.map(|chunk| &chunk.lines))
+    }
+
+    /// Appends a line. If that fills a chunk, returns the chunk's final index.
     #[inline]
-    pub(super) fn push_line(&mut self, row: &ChunkRow<'_>) {
-        if self
-            .lines
-            .last()
-            .is_none_or(|chunk| chunk.summary.is_some())
-        {
-            let lines = self
-                .size
-                .start(self.lines.last().map(|full| &full.lines), 2);
-            self.lines.push(LineChunk {
-                lines,
-                summary: None,
-            });
-            self.size.memory_bytes += OVERHEAD_BYTES;
-        }
-        let last = self.lines.len() - 1;
-        let LineChunk { lines, summary } = &mut self.lines[last];
-        self.size.push(lines, row, 2);
-        if lines.len() == CHUNK_ROWS {
-            Arc::make_mut(lines).sort(Kind::Line);
-            let (mut sums, mut rows) = (Summary::default(), Chunk::default());
-            sums.add(&lines.split());
-            sums.write_to(&mut rows);
-            rows.shrink_to_fit();
-            self.size.memory_bytes += OVERHEAD_BYTES + rows.memory_bytes();
-            *summary = Some(Arc::new(rows));
-        }
+    pub(super) fn push_line(&mut self, row: &ChunkRow<'_>, is_record: bool) -> Option<usize> {
         self.count_shape(row);
+        let open = self.open_lines(is_record).unwrap_or_else(|| {
+            let full = self.lines[..self.full_chunks()].last();
+            let alike = full.filter(|full| full.are_records == is_record);
+            self.lines.push(LineChunk {
+                lines: self.size.start(alike.map(|full| &full.lines)),
+                summary: None,
+                are_records: is_record,
+            });
+            self.lines.len() - 1
+        });
+        let lines = &mut self.lines[open].lines;
+        self.size.push(lines, row, 1 + usize::from(is_record));
+        (lines.len() == CHUNK_ROWS).then(|| self.seal(open))
+    }
+
+    /// Sorts and summarizes a chunk of lines, and moves it before the other open chunk.
+    fn seal(&mut self, open: usize) -> usize {
+        let at = self.full_chunks();
+        self.lines.swap(at, open);
+        let LineChunk { lines, summary, .. } = &mut self.lines[at];
+        Arc::make_mut(lines).sort(Kind::Line);
+        let (mut sums, mut rows) = (Summary::default(), Chunk::default());
+        sums.add(&lines.split());
+        sums.write_to(&mut rows);
+        rows.shrink_to_fit();
+        self.size.memory_bytes += OVERHEAD_BYTES + rows.memory_bytes();
+        *summary = Some(Arc::new(rows));
+        at
     }
 
     #[inline]
@@ -158,7 +178,7 @@ impl TenantChunks {
         shapes.insert(shape.into(), row.count);
         let rows_bytes = shape_rows_bytes(shape);
         self.size.memory_bytes += OVERHEAD_BYTES + rows_bytes;
-        self.size.content_bytes += rows_bytes;
+        self.size.run_bytes += rows_bytes;
     }
 }
 
@@ -198,9 +218,7 @@ impl<C: Borrow<TenantChunks>> Readings<C> {
     pub(super) fn run_bytes(&self, tenant: &TenantName) -> usize {
         let keys = Section::ALL.len() * (ROW_BYTES + tenant.as_str().len());
         let size = self.chunks().map(|own| own.size).unwrap_or_default();
-        keys + size.content_bytes
-            + size.rows * ROW_BYTES
-            + self.few().map_or(0, FewReadings::run_bytes)
+        keys + size.run_bytes + self.few().map_or(0, FewReadings::run_bytes)
     }
 
     /// Whether any of the tenant's lines has `meter`.
@@ -311,22 +329,20 @@ impl Excerpt {
             None => sorted(&chunk.lines, kind),
         });
         match kind {
-            Kind::Record => own
-                .records
-                .iter()
-                .map(|chunk| sorted(chunk, kind))
-                .collect(),
+            Kind::Record => own.all_records().map(|chunk| sorted(chunk, kind)).collect(),
             Kind::Line | Kind::Summary => lines.collect(),
         }
     }
 
-    /// Sorts the chunks of records up front, for a reader that seeks repeatedly.
+    /// Keeps only the records, and sorts them up front for a reader that seeks repeatedly.
     pub(crate) fn sort_records(&mut self) {
         for (_, own) in &mut self.tenants {
             if let Readings::Many(own) = own {
-                for chunk in &mut own.records {
-                    *chunk = sorted(chunk, Kind::Record);
-                }
+                own.records = own
+                    .all_records()
+                    .map(|chunk| sorted(chunk, Kind::Record))
+                    .collect();
+                own.lines.clear();
             }
         }
     }

@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 use super::excerpt::{ROW_BYTES, shape_rows_bytes};
 use crate::disk::chunk::record::{FirstVersion, Record};
 use crate::disk::chunk::{Chunk, ChunkRow, Kind};
-use headcount_model::{ItemHash, Version, VersionParts};
+use headcount_model::{ItemHash, Labels, Version};
 
 /// The most readings of a list, because each query parses them again. Tests reach both forms.
 const READINGS_MAX: usize = if cfg!(test) { 4 } else { 16 };
@@ -25,7 +25,11 @@ const READING_BYTES: usize = 2 * size_of::<FirstVersion>() + 32;
 pub(super) struct FewReadings(Arc<SmallVec<[FirstVersion; 1]>>);
 
 fn shape_of(reading: &FirstVersion) -> &str {
-    VersionParts::of(reading.texts().0).map_or("", |parts| parts.shape())
+    let (version, _) = reading.texts();
+    let Labels { meters, names, .. } = Labels::of(version);
+    version
+        .get(..meters.len() + 1 + names.len())
+        .unwrap_or_default()
 }
 
 impl FewReadings {

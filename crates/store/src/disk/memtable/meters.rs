@@ -8,132 +8,23 @@
 //! summarized, so that a quota check does not walk a busy tenant's lines. A tenant gets
 //! chunks only once it has more than a [few](super::few) readings, or a correction.
 
-use std::borrow::Borrow;
 use std::collections::BTreeMap;
-use std::hash::BuildHasher;
 use std::ops::Bound;
-use std::sync::Arc;
 
-use hashbrown::{DefaultHashBuilder, HashTable};
-
-use super::excerpt::{CHUNK_ROWS, Content, Excerpt, Readings, TenantChunks};
+use super::excerpt::{Content, Excerpt, Readings};
 use super::few::FewReadings;
+use super::indexed::IndexedChunks;
 use crate::disk::chunk::record::{Change, FirstVersion, Record, StagedChange};
-use crate::disk::chunk::{Chunk, ChunkRow, Kind};
-use crate::disk::run::block;
 use headcount_model::{ErasedTenants, ItemHash, PageOf, TenantName, TenantSpan};
 
 /// The memory overhead per tenant, including its entry in an excerpt but not its name or rows.
 const TENANT_BYTES: usize = 160;
 /// The further overhead of a tenant that has chunks.
 const CHUNKED_BYTES: usize = 840;
-/// The memory of a record besides its row: its slot in an index that is half full.
-const INDEXED_BYTES: usize = 12;
-
-#[derive(Default)]
-struct IndexedChunks {
-    chunks: TenantChunks,
-    /// A hash index from an id's hash to the numbers of its record rows that may still be live.
-    index: HashTable<u32>,
-}
-
-impl Borrow<TenantChunks> for IndexedChunks {
-    fn borrow(&self) -> &TenantChunks {
-        &self.chunks
-    }
-}
-
-fn record_row(records: &[Arc<Chunk>], number: u32) -> ChunkRow<'_> {
-    records[number as usize / CHUNK_ROWS].row(number as usize % CHUNK_ROWS)
-}
-
-fn record_hash(records: &[Arc<Chunk>], number: u32) -> ItemHash {
-    let (chunk, at) = (number as usize / CHUNK_ROWS, number as usize % CHUNK_ROWS);
-    records[chunk].key(Kind::Record, at).hash
-}
-
-#[inline]
-fn digest(hasher: &DefaultHashBuilder, hash: ItemHash) -> u64 {
-    hasher.hash_one(block::number(hash))
-}
-
-impl IndexedChunks {
-    #[inline]
-    fn add(
-        &mut self,
-        change: &Change,
-        with_lines: bool,
-        hasher: &DefaultHashBuilder,
-        buffer: &mut Vec<u8>,
-    ) {
-        let (hash, id) = (change.hash, change.id());
-        if !change.before.versions.is_empty() {
-            self.forget_superseded(change, digest(hasher, hash));
-        }
-        for version in change.new_versions() {
-            self.push_record(&ChunkRow::new(hash, id, version, buffer), hasher);
-        }
-        if with_lines {
-            change.each_line(|entry, id, count| {
-                let row = ChunkRow::new(hash, id, entry, buffer);
-                self.chunks.push_line(&ChunkRow { count, ..row });
-            });
-        }
-    }
-
-    fn memory_bytes(&self) -> usize {
-        self.chunks.size.memory_bytes + self.index.len() * INDEXED_BYTES
-    }
-
-    #[inline]
-    fn add_first(
-        &mut self,
-        first: &FirstVersion,
-        hasher: &DefaultHashBuilder,
-        buffer: &mut Vec<u8>,
-    ) {
-        let (version, id) = first.texts();
-        let row = ChunkRow::of_text(first.hash, id, version, buffer);
-        self.push_record(&row, hasher);
-        if !version.is_empty() {
-            self.chunks.push_line(&row);
-        }
-    }
-
-    fn push_record(&mut self, row: &ChunkRow<'_>, hasher: &DefaultHashBuilder) {
-        let number = self.chunks.push_record(row);
-        let records = &self.chunks.records;
-        let rehash = |number: &u32| digest(hasher, record_hash(records, *number));
-        (self.index).insert_unique(digest(hasher, row.hash), number, rehash);
-    }
-
-    fn record_rows(
-        &self,
-        hash: ItemHash,
-        digest: u64,
-    ) -> impl Iterator<Item = (u32, ChunkRow<'_>)> {
-        let numbers = self.index.iter_hash(digest).copied();
-        let rows = numbers.map(|number| (number, record_row(&self.chunks.records, number)));
-        rows.filter(move |(_, row)| row.hash == hash)
-    }
-
-    /// Removes superseded versions from the index. Otherwise each correction of an id would read
-    /// all earlier versions.
-    fn forget_superseded(&mut self, change: &Change, digest: u64) {
-        let rows = self.record_rows(change.hash, digest);
-        let superseded = rows.filter(|(_, row)| !change.after.versions.has(&row.version()));
-        for number in Vec::from_iter(superseded.map(|(number, _)| number)) {
-            if let Ok(entry) = self.index.find_entry(digest, |indexed| *indexed == number) {
-                entry.remove();
-            }
-        }
-    }
-}
 
 /// Changes one tenant's readings, and keeps account of the memtable's size.
 struct TenantWriter<'m> {
     own: &'m mut Readings<IndexedChunks>,
-    hasher: &'m DefaultHashBuilder,
     buffer: &'m mut Vec<u8>,
     bytes: &'m mut usize,
 }
@@ -143,7 +34,7 @@ impl TenantWriter<'_> {
     fn add_first(&mut self, first: &FirstVersion) {
         match self.own {
             Readings::Few(few) if few.has_room() => *self.bytes += few.push(first),
-            _ => self.update(|own, hasher, buffer| own.add_first(first, hasher, buffer)),
+            _ => self.update(|own, buffer| own.add_first(first, buffer)),
         }
     }
 
@@ -151,27 +42,24 @@ impl TenantWriter<'_> {
     fn add(&mut self, change: &Change) {
         match change.as_first() {
             Some(first) => self.add_first(&first),
-            None => self.update(|own, hasher, buffer| own.add(change, true, hasher, buffer)),
+            None => self.update(|own, buffer| own.add(change, buffer)),
         }
     }
 
     /// Changes the tenant's chunks, after moving its few readings there.
     #[inline]
-    fn update(
-        &mut self,
-        change: impl FnOnce(&mut IndexedChunks, &DefaultHashBuilder, &mut Vec<u8>),
-    ) {
+    fn update(&mut self, change: impl FnOnce(&mut IndexedChunks, &mut Vec<u8>)) {
         if let Readings::Few(few) = self.own {
             let mut own = Box::<IndexedChunks>::default();
             for first in few.as_slice() {
-                own.add_first(first, self.hasher, self.buffer);
+                own.add_first(first, self.buffer);
             }
             *self.bytes = *self.bytes + CHUNKED_BYTES + own.memory_bytes() - few.memory_bytes();
             *self.own = Readings::Many(own);
         }
         if let Readings::Many(own) = self.own {
             let before = own.memory_bytes();
-            change(own, self.hasher, self.buffer);
+            change(own, self.buffer);
             *self.bytes = *self.bytes + own.memory_bytes() - before;
         }
     }
@@ -181,7 +69,6 @@ impl TenantWriter<'_> {
 #[derive(Default)]
 pub(crate) struct Meters {
     tenants: BTreeMap<TenantName, Readings<IndexedChunks>>,
-    hasher: DefaultHashBuilder,
     bytes: usize,
     buffer: Vec<u8>,
 }
@@ -206,10 +93,7 @@ impl Meters {
     pub(crate) fn add_record(&self, tenant: &TenantName, hash: ItemHash, record: &mut Record) {
         match self.tenants.get(tenant) {
             Some(Readings::Few(few)) => few.add_record(hash, record),
-            Some(Readings::Many(own)) => {
-                let rows = own.record_rows(hash, digest(&self.hasher, hash));
-                rows.for_each(|(_, row)| record.add_row(&row));
-            }
+            Some(Readings::Many(own)) => own.add_record(hash, record),
             None => {}
         }
     }
@@ -236,7 +120,7 @@ impl Meters {
     /// Adds a change to the records alone.
     pub(crate) fn keep(&mut self, change: &Change) {
         let mut writer = self.writer(&change.tenant);
-        writer.update(|own, hasher, buffer| own.add(change, false, hasher, buffer));
+        writer.update(|own, buffer| own.add_versions(change, buffer));
     }
 
     fn writer(&mut self, tenant: &TenantName) -> TenantWriter<'_> {
@@ -246,7 +130,6 @@ impl Meters {
         });
         TenantWriter {
             own,
-            hasher: &self.hasher,
             buffer: &mut self.buffer,
             bytes: &mut self.bytes,
         }
@@ -258,13 +141,7 @@ impl Meters {
             let mut writer = self.writer(tenant);
             match newer {
                 Readings::Few(few) => few.as_slice().iter().for_each(|new| writer.add_first(new)),
-                Readings::Many(newer) => writer.update(|own, hasher, _| {
-                    let TenantChunks { records, lines, .. } = &newer.chunks;
-                    let records = records.iter().flat_map(|chunk| chunk.rows());
-                    records.for_each(|row| own.push_record(&row, hasher));
-                    let lines = lines.iter().flat_map(|chunk| chunk.lines.rows());
-                    lines.for_each(|row| own.chunks.push_line(&row));
-                }),
+                Readings::Many(newer) => writer.update(|own, _| own.absorb(newer)),
             }
         }
     }

@@ -5,6 +5,7 @@
 
 pub(crate) mod excerpt;
 mod few;
+mod indexed;
 pub(crate) mod ledger;
 pub(crate) mod meters;
 pub(crate) mod sorting;

@@ -283,7 +283,7 @@ impl Pass<'_> {
         chunks.iter().try_for_each(|chunk| self.read_memory(chunk))
     }
 
-    fn read_memory(&mut self, LineChunk { lines, summary }: &LineChunk) -> Result<(), Stop> {
+    fn read_memory(&mut self, LineChunk { lines, summary, .. }: &LineChunk) -> Result<(), Stop> {
         let period = &self.times.clone();
         let Some(summary) = summary else {
             return self.read_chunk(lines, period);

@@ -884,11 +884,7 @@ fn many(at: usize, ids: Range<u32>, revision: u64) -> Vec<Post> {
 #[test]
 fn summaries_and_many_chunks_answer_as_the_model_does() {
     let (files, mut known) = (SimFiles::new(), Known::default());
-    let options = DiskOptions {
-        memory_bytes_max: 16 << 20,
-        segment_bytes_max: 8 << 20,
-        ..sample::options()
-    };
+    let options = roomy_options();
     let mut store = open_with(&files, options);
     let rounds = [
         [many(1, 0..2_500, 0), many(2, 0..1_200, 0)].concat(),
@@ -951,11 +947,7 @@ fn a_rollup_is_built_by_the_second_read_serves_later_ends_and_goes_with_its_run(
 
 #[test]
 fn a_repeated_total_needs_no_disk_while_posts_fill_the_memtable() {
-    let options = DiskOptions {
-        memory_bytes_max: 16 << 20,
-        segment_bytes_max: 8 << 20,
-        ..sample::options()
-    };
+    let options = roomy_options();
     let (mut store, mut known) = (open_with(&SimFiles::new(), options), Known::default());
     known.commit(&mut store, &many(1, 0..600, 0));
     store.checkpoint().expect("frozen");
@@ -1302,12 +1294,7 @@ fn a_fault_at_every_operation_of_an_expiry_bills_no_retry_and_a_repeat_removes_t
 #[test]
 fn a_tenant_with_one_reading_takes_little_memory_also_after_a_replay() {
     let (files, version) = (SimFiles::new(), version(reading(0, &[("a", 7)]).as_ref()));
-    let options = || DiskOptions {
-        memory_bytes_max: 16 << 20,
-        segment_bytes_max: 8 << 20,
-        ..sample::options()
-    };
-    let mut store = open_with(&files, options());
+    let mut store = open_with(&files, roomy_options());
     for number in 0..100 {
         let tenant = TenantName::new(&format!("user-{number}")).expect("valid");
         let group = GroupName::of_reading(tenant.tenant(), &version, Some("0"));
@@ -1324,5 +1311,34 @@ fn a_tenant_with_one_reading_takes_little_memory_also_after_a_replay() {
     let committed = bytes(&store);
     assert!((10_000..50_000).contains(&committed), "{committed}");
     drop(store);
-    assert_eq!(bytes(&open_with(&files, options())), committed);
+    assert_eq!(bytes(&open_with(&files, roomy_options())), committed);
+}
+
+#[test]
+fn readings_are_corrected_in_full_and_open_chunks_of_their_memtable() {
+    let (files, mut known) = (SimFiles::new(), Known::default());
+    let mut store = open_with(&files, roomy_options());
+    for posts in [
+        many(1, 0..600, 0),
+        many(1, 0..610, 0),
+        [many(1, 0..20, 1), vec![(1, 590..620, None)]].concat(),
+        many(1, 620..1_200, 0),
+    ] {
+        known.commit(&mut store, &posts);
+    }
+    assert!(store.shared.version().runs.is_empty());
+    known.check_one(&store, 0);
+    let in_memory = checksum(&store);
+    store.checkpoint().expect("frozen");
+    store.rest();
+    known.check_one(&store, 1);
+    assert_eq!(checksum(&store), in_memory);
+}
+
+fn roomy_options() -> DiskOptions {
+    DiskOptions {
+        memory_bytes_max: 16 << 20,
+        segment_bytes_max: 8 << 20,
+        ..sample::options()
+    }
 }
