@@ -141,6 +141,7 @@ impl Change {
             hash: self.hash,
             group: GroupName::of_reading(self.tenant.tenant(), version, self.after.id.as_deref()),
             has_id: self.after.id.is_some(),
+            has_line: !version.is_void(),
         })
     }
 
@@ -181,6 +182,8 @@ pub(crate) struct FirstVersion {
     pub(crate) group: GroupName,
     /// Whether the group has the text of the id.
     pub(crate) has_id: bool,
+    /// `false` for a void, and where only records are kept.
+    pub(crate) has_line: bool,
 }
 
 impl FirstVersion {

@@ -23,14 +23,14 @@ pub(crate) const CHUNK_ROWS: usize = 256;
 /// The fixed memory overhead of a chunk or a shape, excluding rows and text.
 const OVERHEAD_BYTES: usize = 224;
 /// The bytes that a shape adds to a flush per meter, excluding its text and the tenant's name.
-const SHAPE_ROW_BYTES: usize = 64;
+const SHAPE_ROW_BYTES: usize = 48;
 
 /// A rough upper bound on the size of a row or key in a run, excluding texts and amounts.
 pub(super) const ROW_BYTES: usize = 32;
 
 /// The bytes that a tenant's shape adds to a flush.
-pub(super) fn shape_rows_bytes(shape: &str) -> usize {
-    meters_of(shape).count() * (SHAPE_ROW_BYTES + shape.len())
+pub(super) fn shape_rows_bytes(shape: &str, name_bytes: usize) -> usize {
+    meters_of(shape).count() * (SHAPE_ROW_BYTES + shape.len() + name_bytes)
 }
 
 /// A chunk of lines. Once full, it is sorted and gets a summary.
@@ -98,6 +98,8 @@ pub(crate) struct TenantChunks {
     /// The signed number of lines per shape (`meters/names`). Entries that reach 0 are kept.
     shapes: Arc<BTreeMap<Box<str>, i64>>,
     pub(super) size: Size,
+    /// The length of the tenant's name.
+    pub(super) name_bytes: usize,
 }
 
 impl TenantChunks {
@@ -176,7 +178,7 @@ impl TenantChunks {
             return;
         }
         shapes.insert(shape.into(), row.count);
-        let rows_bytes = shape_rows_bytes(shape);
+        let rows_bytes = shape_rows_bytes(shape, self.name_bytes);
         self.size.memory_bytes += OVERHEAD_BYTES + rows_bytes;
         self.size.run_bytes += rows_bytes;
     }
@@ -248,6 +250,7 @@ impl Content {
             lines_id: own.lines_id,
             shapes: Arc::clone(&own.shapes),
             size: Size::default(),
+            name_bytes: own.name_bytes,
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The readings of a tenant that has only a few in a memtable, kept as they were posted.
 //!
 //! Invariant: each reading is the first version of its id. So the reading is the id's whole record
-//! and, unless it is a void, the id's only line.
+//! and, if it has a line, the id's only line.
 //!
 //! A tenant's chunks take 3 kB even for one reading. With a tenant per end user, they would fill a
 //! memtable five times as fast, and the extra flushes would need another level of compactions.
@@ -24,11 +24,13 @@ const READING_BYTES: usize = 2 * size_of::<FirstVersion>() + 32;
 #[derive(Clone, Default)]
 pub(super) struct FewReadings(Arc<SmallVec<[FirstVersion; 1]>>);
 
+/// The shape of a reading's line; empty if there is no line.
 fn shape_of(reading: &FirstVersion) -> &str {
     let (version, _) = reading.texts();
     let Labels { meters, names, .. } = Labels::of(version);
     version
         .get(..meters.len() + 1 + names.len())
+        .filter(|_| reading.has_line)
         .unwrap_or_default()
 }
 
@@ -46,7 +48,9 @@ impl FewReadings {
         let shape = Some(shape_of(reading));
         let new_shape = shape.filter(|_| self.0.last().map(shape_of) != shape);
         Arc::make_mut(&mut self.0).push(reading.clone());
-        READING_BYTES + reading.group.as_str().len() + new_shape.map_or(0, shape_rows_bytes)
+        READING_BYTES
+            + reading.group.as_str().len()
+            + new_shape.map_or(0, |new| self.shape_bytes(new))
     }
 
     /// Merges the reading with `hash` into `record`.
@@ -72,9 +76,18 @@ impl FewReadings {
         texts.map(str::len).sum()
     }
 
+    /// The bytes of a shape's rows in a flush, each of which repeats the tenant's name.
+    fn shape_bytes(&self, shape: &str) -> usize {
+        let name_bytes = self
+            .0
+            .first()
+            .map_or(0, |any| any.group.tenant().as_str().len());
+        shape_rows_bytes(shape, name_bytes)
+    }
+
     fn shapes_bytes(&self) -> usize {
         self.shapes()
-            .map(|(shape, _)| shape_rows_bytes(shape))
+            .map(|(shape, _)| self.shape_bytes(shape))
             .sum()
     }
 
@@ -94,7 +107,7 @@ impl FewReadings {
         let mut chunk = Chunk::with_capacity(self.0.len(), bytes, bytes / 4);
         for reading in self.as_slice() {
             let (version, id) = reading.texts();
-            if kind == Kind::Record || !version.is_empty() {
+            if kind == Kind::Record || reading.has_line {
                 chunk.push(&ChunkRow::of_text(reading.hash, id, version, &mut buffer));
             }
         }

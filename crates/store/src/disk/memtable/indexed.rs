@@ -15,7 +15,7 @@ use super::excerpt::{CHUNK_ROWS, TenantChunks};
 use crate::disk::chunk::record::{Change, FirstVersion, Record};
 use crate::disk::chunk::{Chunk, ChunkRow, Kind};
 use crate::disk::run::block;
-use headcount_model::ItemHash;
+use headcount_model::{ItemHash, TenantName};
 
 /// The memory of a record besides its row: its slot in an index that is half full.
 const INDEXED_BYTES: usize = 12;
@@ -54,6 +54,12 @@ fn digest(hasher: &DefaultHashBuilder, hash: ItemHash) -> u64 {
 }
 
 impl IndexedChunks {
+    pub(super) fn new(tenant: &TenantName) -> Self {
+        let mut new = Self::default();
+        new.chunks.name_bytes = tenant.as_str().len();
+        new
+    }
+
     pub(super) fn memory_bytes(&self) -> usize {
         self.chunks.size.memory_bytes + self.index.len() * INDEXED_BYTES
     }
@@ -81,10 +87,10 @@ impl IndexedChunks {
     pub(super) fn add_first(&mut self, first: &FirstVersion, buffer: &mut Vec<u8>) {
         let (version, id) = first.texts();
         let row = ChunkRow::of_text(first.hash, id, version, buffer);
-        if version.is_empty() {
-            self.push_record(&row);
-        } else {
+        if first.has_line {
             self.push_line(&row, true);
+        } else {
+            self.push_record(&row);
         }
     }
 

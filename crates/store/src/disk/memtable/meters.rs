@@ -24,6 +24,7 @@ const CHUNKED_BYTES: usize = 840;
 
 /// Changes one tenant's readings, and keeps account of the memtable's size.
 struct TenantWriter<'m> {
+    tenant: &'m TenantName,
     own: &'m mut Readings<IndexedChunks>,
     buffer: &'m mut Vec<u8>,
     bytes: &'m mut usize,
@@ -50,7 +51,7 @@ impl TenantWriter<'_> {
     #[inline]
     fn update(&mut self, change: impl FnOnce(&mut IndexedChunks, &mut Vec<u8>)) {
         if let Readings::Few(few) = self.own {
-            let mut own = Box::<IndexedChunks>::default();
+            let mut own = Box::new(IndexedChunks::new(self.tenant));
             for first in few.as_slice() {
                 own.add_first(first, self.buffer);
             }
@@ -120,15 +121,22 @@ impl Meters {
     /// Adds a change to the records alone.
     pub(crate) fn keep(&mut self, change: &Change) {
         let mut writer = self.writer(&change.tenant);
-        writer.update(|own, buffer| own.add_versions(change, buffer));
+        match change.as_first() {
+            Some(first) => writer.add_first(&FirstVersion {
+                has_line: false,
+                ..first
+            }),
+            None => writer.update(|own, buffer| own.add_versions(change, buffer)),
+        }
     }
 
-    fn writer(&mut self, tenant: &TenantName) -> TenantWriter<'_> {
+    fn writer<'m>(&'m mut self, tenant: &'m TenantName) -> TenantWriter<'m> {
         let own = self.tenants.entry(tenant.clone()).or_insert_with(|| {
             self.bytes += TENANT_BYTES + 2 * tenant.as_str().len();
             Readings::Few(FewReadings::default())
         });
         TenantWriter {
+            tenant,
             own,
             buffer: &mut self.buffer,
             bytes: &mut self.bytes,

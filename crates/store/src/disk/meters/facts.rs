@@ -25,6 +25,10 @@ impl Fact<'_> {
         Version::trusted(self.version)
     }
 
+    pub(crate) fn is_void(&self) -> bool {
+        self.version.is_empty()
+    }
+
     /// Like [`Horizon::expires`], without an allocation.
     #[inline]
     pub(crate) fn has_expired(&self, horizon: Horizon) -> bool {

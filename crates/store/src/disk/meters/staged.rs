@@ -112,6 +112,7 @@ impl StagedReadings {
                     hash,
                     group: only.group.clone(),
                     has_id: !only.id.is_empty(),
+                    has_line: !only.is_void(),
                 },
             )
         } else {
