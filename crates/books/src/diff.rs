@@ -3,7 +3,7 @@
 //! Invariant: the books and the changes add up to the list, with each id once per meter. Memory
 //! does not grow with the number of entries: one external sort matches them by id, and a second
 //! matches entries without ids by content. The first sort is skipped while no id is billed or
-//! listed twice, as is usual for a new period.
+//! listed twice, as is usual for a new period, until the ids outgrow their memory.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};

@@ -221,16 +221,22 @@ fn insert_readings(store: &mut DiskStore, revision: u64) -> Result<(), StoreErro
 
 /// Queries the meter of the sample readings in every way.
 fn read_meter(reader: &impl StoreReader, period: &Period) -> Result<(), StoreError> {
-    for (aggregate, by) in [
+    // Only a read of one tenant looks for the summaries and rollups of so few readings.
+    let spans = tenant(0)
+        .map(TenantSpan::One)
+        .into_iter()
+        .chain([TenantSpan::Prefix(String::new())]);
+    let measures = [
         (Aggregate::Sum, 0),
         (Aggregate::Count, 1),
         (Aggregate::Latest, 1),
         (Aggregate::Max, 0),
         (Aggregate::Distinct, 1),
         (Aggregate::Digest, 0),
-    ] {
+    ];
+    for (span, (aggregate, by)) in spans.flat_map(|span| std::iter::repeat(span).zip(measures)) {
         let question = MeterQuestion::Page(Box::new(PageOf {
-            tenants: vec![TenantSpan::Prefix(String::new())],
+            tenants: vec![span],
             meter: "m".to_owned(),
             aggregate,
             distinct: (aggregate == Aggregate::Distinct).then(|| DistinctOf {

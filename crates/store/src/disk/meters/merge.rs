@@ -109,8 +109,8 @@ impl<'r> ChunkMerge<'r> {
         }
     }
 
-    /// The first tenant after `tenant`, or the very first for `None`. The arguments must ascend,
-    /// and the next seek must be for the returned tenant.
+    /// The first tenant after `tenant`, or the very first for `None`. Later calls and seeks must be
+    /// for later tenants.
     pub(crate) fn tenant_after(
         &mut self,
         tenant: Option<&TenantName>,
@@ -158,7 +158,7 @@ impl<'r> ChunkMerge<'r> {
         }
         for reader in 0..self.readers.len() {
             let upcoming = self.upcoming.get(reader);
-            if upcoming.is_none_or(|next| next.as_ref() == Some(tenant))
+            if upcoming.is_none_or(|next| next.as_ref().is_some_and(|next| next <= tenant))
                 && let Some(chunk) = self.readers[reader].seek(tenant, key)?
             {
                 self.add_cursor(chunk, Some(reader), key);

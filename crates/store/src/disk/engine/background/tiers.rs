@@ -14,8 +14,8 @@ const FANOUT: u64 = 4;
 /// The fanout of a store that holds mostly readings, whose chunks are costly to rewrite. It saves a
 /// third of the rewrites, and leaves about half as many runs again.
 const READINGS_FANOUT: u64 = 8;
-/// With fewer bytes of chunks, the rewrites cost too little to matter.
-const CHUNK_BYTES_MIN: u64 = 8 << 20;
+/// With fewer bytes of chunks, the rewrites cost too little to matter. Tests reach both fanouts.
+const CHUNK_BYTES_MIN: u64 = if cfg!(test) { 256 << 10 } else { 8 << 20 };
 /// Number of keys at which the second tier begins, divided by the fanout. It must not depend on the
 /// size of a memtable: flushes may be much smaller, and all runs of the lowest tier are rewritten
 /// each time that the tier is full.
@@ -81,15 +81,15 @@ mod tests {
 
     #[test]
     fn only_a_store_of_many_readings_in_few_runs_waits_for_eight_runs() {
-        let fanout = |(runs, mb, chunk_mb): (usize, u64, u64)| {
+        let fanout = |(runs, kb, chunk_kb): (usize, u64, u64)| {
             let size = StoreSize {
                 runs,
-                bytes: mb << 20,
-                chunk_bytes: chunk_mb << 20,
+                bytes: kb << 10,
+                chunk_bytes: chunk_kb << 10,
             };
             Tiers::new(&size, 1).fanout
         };
-        let stores = [(31, 100, 80), (32, 100, 80), (5, 100, 40), (5, 4, 4)];
+        let stores = [(31, 900, 800), (32, 900, 800), (5, 900, 400), (5, 4, 4)];
         assert_eq!(stores.map(fanout), [8, 4, 4, 4]);
     }
 

@@ -1342,3 +1342,29 @@ fn roomy_options() -> DiskOptions {
         ..sample::options()
     }
 }
+
+#[test]
+fn a_store_of_readings_merges_eight_runs_at_a_time() {
+    let (mut store, mut known) = (
+        open_with(&SimFiles::new(), roomy_options()),
+        Known::default(),
+    );
+    let unnamed = reading(0, &[("a", 7)]).map(|reading| Reading {
+        has_id: false,
+        ..reading
+    });
+    let runs_after = |round: u32| {
+        known.commit(
+            &mut store,
+            &[(1, 3_000 * round..3_000 * (round + 1), unnamed.clone())],
+        );
+        store.checkpoint().expect("frozen");
+        store.rest();
+        store.shared.version().runs.len()
+    };
+    assert_eq!(
+        (0..8).map(runs_after).collect::<Vec<_>>(),
+        [1, 2, 3, 4, 5, 6, 7, 1]
+    );
+    known.check_twice(&[store.reader()], &total_between(0, 9 * QUARTER_MS));
+}
