@@ -1,5 +1,5 @@
 # Alerts for Prometheus. The job of all nodes is named headcount. What each alert means, and what to do:
-# docs/monitoring.md#alerts
+# docs/operating/monitoring.md#alerts
 groups:
   - name: headcount
     rules:

@@ -1,4 +1,4 @@
-"""Measures the items per second that one process of each client makes durable. docs/clients.md has the command."""
+"""Measures the items per second that one process of each client makes durable. docs/guides/clients.md has the command."""
 
 import argparse
 import json

@@ -1,4 +1,4 @@
-"""The recipes of docs/spool.md, each in its real host."""
+"""The recipes of docs/guides/spool.md, each in its real host."""
 
 import contextlib
 import os
@@ -21,8 +21,8 @@ USERS = [f"user-{n}" for n in range(6)]
 GUNICORN = ["--bind=fd://{}", "--no-control-socket"]
 # Debian's, which has its own Python. The variable names another.
 UWSGI = os.environ.get("CLIENTS_UWSGI", "uwsgi_python3")
-UWSGI_FLAGS = re.search(r"`uwsgi (.*?)`", (ROOT / "docs/spool.md").read_text())[1].split()
-RECIPES = re.findall(r"```\w+\n((?:#|//) ([\w.]+):? ?(.*?)\n.*?)```", (ROOT / "docs/spool.md").read_text(), re.S)
+UWSGI_FLAGS = re.search(r"`uwsgi (.*?)`", (ROOT / "docs/guides/spool.md").read_text())[1].split()
+RECIPES = re.findall(r"```\w+\n((?:#|//) ([\w.]+):? ?(.*?)\n.*?)```", (ROOT / "docs/guides/spool.md").read_text(), re.S)
 
 
 @pytest.fixture

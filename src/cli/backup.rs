@@ -149,7 +149,7 @@ fn next_step(args: &RestoreArgs, copied: &Copied) -> String {
     if let Some((whole, count)) = node::whole_of(path) {
         return format!(
             "This is one of {count} partitions. Once all of them are there, start {}, or the \
-             counters of a cluster as docs/backup.md says.",
+             counters of a cluster as docs/operating/backup.md says.",
             start_of(&whole, count)
         );
     }

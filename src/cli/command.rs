@@ -313,7 +313,7 @@ Count a list of ids for one tenant:
     /// replicas normally have them too, but the queue may hold the only copy: if the partition has
     /// a single replica, or if this replica is still leaving after a placement change. Check with
     /// `headcount status` that another replica is complete; during a placement change, that must be
-    /// one of the old replicas. See docs/partitions.md.
+    /// one of the old replicas. See docs/cluster/partitions.md.
     ///
     /// First stop the counter, and restart the coordinators without it in --counters: the command
     /// is refused while a running node lists the counter. The name can't be reused, so give a
@@ -383,7 +383,7 @@ Count a list of ids for one tenant:
     ///
     /// For a cluster, stop all posts and then take a fresh backup: anything posted after the backup
     /// is lost. Stop the nodes, restore the backup, repartition the restored directory, and start a
-    /// new cluster from the result. docs/partitions.md has the steps.
+    /// new cluster from the result. docs/cluster/partitions.md has the steps.
     ///
     /// After repartitioning, write the next backup to an empty directory.
     #[command(after_help = "\

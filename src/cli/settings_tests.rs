@@ -99,7 +99,7 @@ fn default_of(arg: &clap::Arg) -> String {
     default.map(|text| format!("`{text}`")).unwrap_or_default()
 }
 
-/// The table of all settings in docs/settings.md.
+/// The table of all settings in docs/reference/settings.md.
 fn table() -> String {
     let nodes = config::nodes();
     let mut shown = Vec::new();
@@ -137,10 +137,10 @@ fn table() -> String {
 #[test]
 fn the_manual_shows_every_setting() {
     let table = table();
-    let manual = include_str!("../../docs/settings.md");
+    let manual = include_str!("../../docs/reference/settings.md");
     assert!(
         manual.contains(&table),
-        "docs/settings.md needs this table:\n\n{table}"
+        "docs/reference/settings.md needs this table:\n\n{table}"
     );
 }
 

@@ -1,4 +1,4 @@
-"""Follows docs/kubernetes.md: `follow_manual.py single|cluster PROGRAM DIRECTORY`. The logs stay in DIRECTORY.
+"""Follows docs/operating/kubernetes.md: `follow_manual.py single|cluster PROGRAM DIRECTORY`. The logs stay in DIRECTORY.
 
 Invariant: the commands come from the page. The stage `kubernetes` runs this as root, as the first process of its own
 namespaces, so it reaches no other cluster and leaves no process or mount behind.
@@ -28,7 +28,7 @@ ROOT = Path(__file__).resolve().parents[2]
 
 
 def blocks(heading: str) -> list[str]:
-    section = (ROOT / "docs/kubernetes.md").read_text().split(f"# {heading}\n")[1].split("\n#")[0]
+    section = (ROOT / "docs/operating/kubernetes.md").read_text().split(f"# {heading}\n")[1].split("\n#")[0]
     return re.findall(r"```sh\n(.*?)```", section, re.DOTALL)
 
 

@@ -1,6 +1,6 @@
 //! A counter works off a queue of batches that are far larger than usual.
 //!
-//! Invariant: its memory keeps to docs/sizing.md, also while it loses its connections.
+//! Invariant: its memory keeps to docs/operating/sizing.md, also while it loses its connections.
 
 use crate::broker::{PASSWORD, USER};
 use crate::cluster::{Cluster, Setup};
@@ -10,7 +10,7 @@ use headcount_model::{Batch, BatchId, Epoch, ItemHash, Partition, TenantItems, T
 use headcount_runtime::clock::now_ms;
 
 const MIB: u64 = 1 << 20;
-/// What docs/sizing.md allows for a long queue.
+/// What docs/operating/sizing.md allows for a long queue.
 const BACKLOG_BYTES: u64 = 64 * MIB;
 const BATCHES: u64 = 20;
 /// Long names make a batch large, and quick to apply.

@@ -71,7 +71,7 @@ async fn holder(cluster: &mut Cluster) -> usize {
 
 /// Gives the broker's user only the permissions that the manual lists.
 fn restrict(cluster: &Cluster) {
-    let mut manual = include_str!("../../docs/rabbitmq.md").lines();
+    let mut manual = include_str!("../../docs/cluster/rabbitmq.md").lines();
     let command = manual.find(|line| line.starts_with("rabbitmqctl set_permissions"));
     // Erlang's strings would drop a backslash.
     let command = command.expect("the command").replace(r"\.", "[.]");

@@ -51,7 +51,7 @@ fn the_image_the_compose_file_and_the_manifests_use_settings_that_exist() {
 /// `promtool` checks the rules, but does not know which metrics exist.
 #[test]
 fn alerts_and_the_dashboard_use_metrics_that_exist() {
-    let documented = include_str!("../../docs/metrics.md");
+    let documented = include_str!("../../docs/reference/metrics.md");
     for text in [
         include_str!("../../deploy/prometheus-rules.yml"),
         include_str!("../../deploy/grafana-dashboard.json"),

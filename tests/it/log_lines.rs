@@ -172,8 +172,8 @@ async fn trouble_on_this_side_is_told_with_the_id_of_its_request() {
     );
 }
 
-/// The procedure of docs/logs.md: from the id of a request to its batch, and from there to
-/// the commit.
+/// The procedure of docs/reference/logs.md: from the id of a request to its batch, and from there
+/// to the commit.
 #[tokio::test]
 async fn an_item_is_followed_by_the_id_of_its_request() {
     let dir = tempfile::tempdir().expect("a directory");

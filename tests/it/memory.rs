@@ -1,4 +1,4 @@
-//! The formula for memory in docs/sizing.md.
+//! The formula for memory in docs/operating/sizing.md.
 //!
 //! Invariant: at its peak, a service needs no more than the formula says, with each kind of data.
 
@@ -114,7 +114,7 @@ impl Load {
 
 #[test]
 fn the_manual_has_the_numbers_that_are_measured() {
-    let (_, memory) = include_str!("../../docs/sizing.md")
+    let (_, memory) = include_str!("../../docs/operating/sizing.md")
         .split_once("\n## Memory\n")
         .expect("the section");
     let words = memory.split(|character: char| !character.is_ascii_digit() && character != '.');
@@ -125,7 +125,10 @@ fn the_manual_has_the_numbers_that_are_measured() {
         COMMIT_KB_PER_READING,
         PARSED_KB_PER_READING,
     ] {
-        assert!(numbers.contains(&number), "docs/sizing.md lacks {number}");
+        assert!(
+            numbers.contains(&number),
+            "docs/operating/sizing.md lacks {number}"
+        );
     }
 }
 

@@ -52,7 +52,7 @@ fn every_error_in_the_log_is_explained() {
     let sources = files.iter().filter(|(path, _)| is_product(path));
     let logged: BTreeSet<String> = sources.flat_map(|(_, text)| messages(text)).collect();
     assert!(logged.len() > 15, "{logged:?}");
-    let table = &files["docs/logs.md"];
+    let table = &files["docs/reference/logs.md"];
     let explained = |message: &&String| table.contains(&format!("| `{message}` |"));
     let missing: Vec<_> = logged
         .iter()
@@ -60,7 +60,7 @@ fn every_error_in_the_log_is_explained() {
         .collect();
     assert!(
         missing.is_empty(),
-        "docs/logs.md does not explain: {missing:#?}"
+        "docs/reference/logs.md does not explain: {missing:#?}"
     );
 }
 
@@ -71,11 +71,11 @@ fn every_alert_is_explained() {
     let alerts = rules
         .lines()
         .filter_map(|line| line.trim().strip_prefix("- alert: "));
-    let table = &files["docs/monitoring.md"];
+    let table = &files["docs/operating/monitoring.md"];
     let explained = |alert: &&str| table.contains(&format!("| `{alert}`: "));
     let missing: Vec<_> = alerts.filter(|alert| !explained(alert)).collect();
     assert!(
         missing.is_empty(),
-        "docs/monitoring.md does not explain: {missing:?}"
+        "docs/operating/monitoring.md does not explain: {missing:?}"
     );
 }

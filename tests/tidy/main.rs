@@ -253,11 +253,12 @@ fn crates_know_what_the_architecture_says() {
     assert_eq!(told, found);
 }
 
-/// Each row of the first two tables in docs/security.md ends with the test that holds it true.
+/// Each row of the first two tables in docs/operating/security.md ends with the test that holds it
+/// true.
 #[test]
 fn each_line_of_the_threat_model_names_a_test() {
     let files = files();
-    let (tables, limits) = files["docs/security.md"]
+    let (tables, limits) = files["docs/operating/security.md"]
         .split_once("## How nodes know each other")
         .expect("two parts");
     let rows = tables

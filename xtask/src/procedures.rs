@@ -22,62 +22,62 @@ const REPORT: &str = "docs/reports/procedures.md";
 /// Each procedure: its section in `docs`, what is done, and the test that does it.
 const PROCEDURES: [(&str, &str, &str); 12] = [
     (
-        "proxies.md#restart-every-node-without-a-failed-request",
+        "cluster/proxies.md#restart-every-node-without-a-failed-request",
         "restart each node behind HAProxy",
         "operations::rolling::a_rolling_restart_behind_a_balancer_fails_no_request",
     ),
     (
-        "secrets.md#secrets-and-tls",
+        "operating/secrets.md#secrets-and-tls",
         "change the cluster's secret and the broker's password",
         "operations::procedures::the_secret_and_the_password_change_while_clients_post",
     ),
     (
-        "backup.md#back-up",
+        "operating/backup.md#back-up",
         "back up a counter, and restore a whole cluster on an empty broker",
         "operations::procedures::a_cluster_is_backed_up_and_restored_from_nothing",
     ),
     (
-        "backup.md#restore-a-cluster",
+        "operating/backup.md#restore-a-cluster",
         "restore it beside a broker that kept its data",
         "operations::procedures::a_restored_counter_continues_with_a_broker_that_kept_its_data",
     ),
     (
-        "repairs.md#replacing-the-broker",
+        "operating/repairs.md#replacing-the-broker",
         "replace RabbitMQ by an empty one",
         "recovery::restore::a_replaced_broker_is_not_taken_for_the_old_one",
     ),
     (
-        "backup.md#from-serve-to-a-cluster",
+        "operating/backup.md#from-serve-to-a-cluster",
         "turn a service into a cluster",
         "operations::operator::a_local_directory_moves_behind_the_broker_with_every_count",
     ),
     (
-        "cluster.md#stopping-and-starting",
+        "cluster/cluster.md#stopping-and-starting",
         "add a fourth counter",
         "recovery::healing::a_fourth_counter_joins_under_load",
     ),
     (
-        "repairs.md#repairs",
+        "operating/repairs.md#repairs",
         "remove a counter",
         "recovery::healing::a_removed_counter_stays_removed",
     ),
     (
-        "repairs.md#repairs",
+        "operating/repairs.md#repairs",
         "replace the disk of a counter; lose a queue",
         "recovery::healing::a_lost_disk_a_purged_and_a_deleted_queue_are_healed",
     ),
     (
-        "repairs.md#repairs",
+        "operating/repairs.md#repairs",
         "accept the loss of all disks",
         "recovery::healing::all_disks_lost_is_reported_and_not_served_as_zero",
     ),
     (
-        "repairs.md#repairs",
+        "operating/repairs.md#repairs",
         "skip a batch that cannot be decoded",
         "operations::operator::a_counter_that_cannot_read_a_batch_stands_until_it_is_skipped",
     ),
     (
-        "monitoring.md#monitoring",
+        "operating/monitoring.md#monitoring",
         "find out what is wrong by `headcount status`",
         "operations::status::the_status_names_the_counter_and_the_cause",
     ),

@@ -1,4 +1,4 @@
-//! Closes billing periods into a folder: the books (docs/closing.md).
+//! Closes billing periods into a folder: the books (docs/guides/closing.md).
 //!
 //! Invariant: a closing is the difference between what counts in the folder's open periods and what
 //! the earlier closings have billed. So all closings add up to the service's answers, and none is

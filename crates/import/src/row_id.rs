@@ -1,7 +1,7 @@
 //! The ids of `--id-from-row`: the hash of a row's cells, plus its ordinal among identical rows.
 //!
 //! Invariant: an id depends only on the flags that split the file into cells. Its encoding (see
-//! docs/loading.md) is frozen: changing it would count every row again.
+//! docs/guides/loading.md) is frozen: changing it would count every row again.
 
 use std::collections::HashMap;
 use std::io::Write;

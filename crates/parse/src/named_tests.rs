@@ -1,6 +1,6 @@
 //! Tests of fields that the URL names, and of findings.
 //!
-//! Invariant: each rule of docs/shippers.md about fields has its case here.
+//! Invariant: each rule of docs/guides/shippers.md about fields has its case here.
 
 use proptest::prelude::*;
 use serde_json::json;

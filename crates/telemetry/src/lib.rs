@@ -1,5 +1,6 @@
-//! All metrics: names, kinds, labels and help texts, each declared once. `docs/metrics.md` lists
-//! them; it is generated from here. Also what runs work in a span of the log.
+//! All metrics: names, kinds, labels and help texts, each declared once.
+//! `docs/reference/metrics.md` lists them; it is generated from here. Also what runs work in a span
+//! of the log.
 //!
 //! Invariant: no label has a number of values that grows with tenants or items. Names follow the
 //! conventions of Prometheus: base units, `_total` for counters.
@@ -343,10 +344,10 @@ mod tests {
             let (name, help) = (metric.name, metric.help);
             writeln!(table, "| `{name}` | {kind} | {labels} | {help} |").expect("a text");
         }
-        let documented = include_str!("../../../docs/metrics.md");
+        let documented = include_str!("../../../docs/reference/metrics.md");
         assert!(
             documented.contains(&table),
-            "docs/metrics.md lacks:\n{table}"
+            "docs/reference/metrics.md lacks:\n{table}"
         );
     }
 

@@ -74,7 +74,7 @@ spec:
             httpGet: {path: "/readyz?for=writes", port: metrics}
             periodSeconds: 2
             timeoutSeconds: 2
-          # docs/kubernetes.md derives the memory.
+          # docs/operating/kubernetes.md derives the memory.
           resources:
             requests: {cpu: 500m, memory: 1024Mi}
             limits: {memory: 1024Mi}

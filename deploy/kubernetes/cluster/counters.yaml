@@ -74,7 +74,7 @@ spec:
             httpGet: {path: /readyz, port: metrics}
             periodSeconds: 2
             timeoutSeconds: 2
-          # docs/kubernetes.md derives the memory.
+          # docs/operating/kubernetes.md derives the memory.
           resources:
             requests: {cpu: "1", memory: 3072Mi}
             limits: {memory: 3072Mi}

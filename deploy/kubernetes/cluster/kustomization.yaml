@@ -1,4 +1,4 @@
-# Two coordinators and three counters. See docs/kubernetes.md.
+# Two coordinators and three counters. See docs/operating/kubernetes.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: headcount

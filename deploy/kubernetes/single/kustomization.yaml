@@ -1,4 +1,4 @@
-# A single node. See docs/kubernetes.md.
+# A single node. See docs/operating/kubernetes.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: headcount

@@ -147,7 +147,7 @@ impl<'l> Listed<'l> {
         {
             return format!(
                 "{replicas} stopped, and the queues are not deleted yet; if that lasts, start the \
-                 counter, or see \"Add or remove a counter\" in docs/partitions.md"
+                 counter, or see \"Add or remove a counter\" in docs/cluster/partitions.md"
             );
         }
         if let Some(replicas) = names_where(&|replica| {

@@ -1,7 +1,7 @@
 //! What befalls a cluster.
 //!
 //! Invariant: at any time some counter holds everything that was acknowledged, on its disk or in
-//! its queue. docs/guarantees.md names the losses that happen otherwise.
+//! its queue. docs/reference/guarantees.md names the losses that happen otherwise.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -62,7 +62,7 @@ pub(crate) enum Hardship {
     NetworkIsSlow,
     /// A new counter starts. Only later do all coordinators name it.
     CounterJoins,
-    /// A counter is removed for good, as `docs/repairs.md` says.
+    /// A counter is removed for good, as `docs/operating/repairs.md` says.
     CounterIsRemoved,
     /// A new counter takes the place of another one, which ends by itself: a partition moves.
     CounterIsReplaced,

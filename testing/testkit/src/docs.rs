@@ -21,10 +21,10 @@ pub fn commands(heading: &str) -> Vec<String> {
 #[track_caller]
 pub fn blocks(heading: &str, language: &str) -> Vec<String> {
     let pages = [
-        "docs/proxies.md",
-        "docs/secrets.md",
-        "docs/backup.md",
-        "docs/repairs.md",
+        "docs/cluster/proxies.md",
+        "docs/operating/secrets.md",
+        "docs/operating/backup.md",
+        "docs/operating/repairs.md",
     ];
     let text = pages.map(page).concat().replace("\\\n", "");
     let mut lines = text.lines().skip_while(|line| *line != heading);

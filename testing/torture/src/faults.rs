@@ -2,7 +2,7 @@
 //!
 //! Invariant: every fault ends with all parts running and connected. A counter loses what it has,
 //! or what its queue holds, only while every other counter has everything, on its disk or in its
-//! queue: docs/guarantees.md names the losses that happen otherwise.
+//! queue: docs/reference/guarantees.md names the losses that happen otherwise.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! The procedures of docs/secrets.md and docs/backup.md, done by their own commands while
-//! clients post.
+//! The procedures of docs/operating/secrets.md and docs/operating/backup.md, done by their own
+//! commands while clients post.
 //!
 //! Invariant: nothing is lost or doubled, and clients see no other failures than the text tells.
 

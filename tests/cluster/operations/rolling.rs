@@ -1,4 +1,4 @@
-//! A rolling restart behind a load balancer, as docs/proxies.md describes it.
+//! A rolling restart behind a load balancer, as docs/cluster/proxies.md describes it.
 //!
 //! Invariant: the balancer does not retry, and no request fails.
 

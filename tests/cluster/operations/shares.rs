@@ -1,5 +1,5 @@
-//! The procedures of docs/backup.md and docs/repairs.md in a cluster in which no counter holds
-//! every partition.
+//! The procedures of docs/operating/backup.md and docs/operating/repairs.md in a cluster in which
+//! no counter holds every partition.
 //!
 //! Invariant: after each, the bill is exact and `status` is content. A loss is accepted only where
 //! the manual says so.

@@ -1,7 +1,7 @@
 //! Changes of the counters during which something else goes wrong, or that take a detour. Each
 //! waits for replicas to retire, so only `cargo xtask test --all` runs them.
 //!
-//! Invariant: each does what docs/partitions.md tells an operator to do, and nothing else.
+//! Invariant: each does what docs/cluster/partitions.md tells an operator to do, and nothing else.
 
 use super::moves::{replicas, restart, settles};
 use super::placement::{placement, sees_through, setup, shows};

@@ -1,4 +1,4 @@
-//! A cluster of full replicas becomes one with partitions, as docs/partitions.md says.
+//! A cluster of full replicas becomes one with partitions, as docs/cluster/partitions.md says.
 //!
 //! Invariant: the new cluster has every acknowledged item, also one that was only in queues.
 

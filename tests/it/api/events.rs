@@ -1,6 +1,7 @@
 //! `POST /events` in all its formats, and the setting that dates items.
 //!
-//! Invariant: each sentence of docs/events.md about posting has a test here or in `crates/parse`.
+//! Invariant: each sentence of docs/guides/events.md about posting has a test here or in
+//! `crates/parse`.
 
 use std::io::Write;
 use std::time::{SystemTime, UNIX_EPOCH};

@@ -1,7 +1,7 @@
 //! The public API, rule by rule: posts, the form of names and paths, and what a node reports about
 //! itself.
 //!
-//! Invariant: each sentence of docs/api.md has a test here or in `reads`.
+//! Invariant: each sentence of docs/reference/api.md has a test here or in `reads`.
 
 pub(crate) mod bodies;
 pub(crate) mod distinct;

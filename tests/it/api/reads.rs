@@ -1,6 +1,6 @@
 //! The public API's reads, rule by rule: options, tokens, many counts at once, and the listing.
 //!
-//! Invariant: each sentence of docs/api.md has a test here or in `api`.
+//! Invariant: each sentence of docs/reference/api.md has a test here or in `api`.
 
 use serde_json::json;
 

@@ -1,6 +1,7 @@
 //! Senders that never read a response: fields that the URL names, and the report of flagged items.
 //!
-//! Invariant: what docs/shippers.md says of the service has a test here or in `crates/parse`.
+//! Invariant: what docs/guides/shippers.md says of the service has a test here or in
+//! `crates/parse`.
 
 use std::io::Write;
 use std::process::Command;
@@ -182,7 +183,7 @@ async fn syslog_ng_ships_a_log_past_an_erased_tenant_a_broken_line_and_an_outage
         free_address().to_string(),
     );
     let path = |name: &str| dir.path().join(name).display().to_string();
-    let page = Vec::from_iter(include_str!("../../../docs/shippers.md").split("```"));
+    let page = Vec::from_iter(include_str!("../../../docs/guides/shippers.md").split("```"));
     let config = (page[3].replace("localhost:3000", &address))
         .replace("/var/log/app.jsonl", &path("app.jsonl"))
         .replace("/var/lib/syslog-ng", &path(""));
@@ -254,7 +255,7 @@ async fn a_field_is_shown_only_for_its_tenant_and_a_wrong_key_is_counted() {
 
 #[tokio::test]
 async fn the_address_for_litellm_takes_the_rows_of_its_logger() {
-    let page = include_str!("../../../docs/shippers.md");
+    let page = include_str!("../../../docs/guides/shippers.md");
     let (_, rest) = page
         .split_once("endpoint: \"http://localhost:3000")
         .unwrap();

@@ -9,8 +9,8 @@ use crate::node::Node;
 use crate::texts::texts_in;
 use headcount_testkit::docs::try_run;
 
-const LIMITS: &str = include_str!("../../../docs/limits.md");
-const RETENTION: &str = include_str!("../../../docs/retention.md");
+const LIMITS: &str = include_str!("../../../docs/guides/limits.md");
+const RETENTION: &str = include_str!("../../../docs/guides/retention.md");
 
 /// A reader's service and working directory.
 struct Shell {
@@ -49,27 +49,27 @@ fn follow(page: &str) -> Shell {
 
 #[test]
 fn the_guide_to_active_users_is_true() {
-    follow(include_str!("../../../docs/active-users.md"));
+    follow(include_str!("../../../docs/guides/active-users.md"));
 }
 
 #[test]
 fn the_guide_to_billing_is_true() {
-    follow(include_str!("../../../docs/billing.md"));
+    follow(include_str!("../../../docs/guides/billing.md"));
 }
 
 #[test]
 fn the_guide_to_closing_is_true() {
-    follow(include_str!("../../../docs/closing.md"));
+    follow(include_str!("../../../docs/guides/closing.md"));
 }
 
 #[test]
 fn the_guide_to_deleting_is_true() {
-    follow(include_str!("../../../docs/deleting.md"));
+    follow(include_str!("../../../docs/guides/deleting.md"));
 }
 
 #[test]
 fn the_guide_to_forgetting_is_true() {
-    let node = follow(include_str!("../../../docs/forgetting.md")).node;
+    let node = follow(include_str!("../../../docs/guides/forgetting.md")).node;
     let people = ["ann@example.com", "bob@example.com", "eve@example.com"];
     assert_eq!(texts_in(node.data_dir(), &people), ["eve@example.com"]);
 }
@@ -139,5 +139,5 @@ fn the_retention_job_is_safe_to_repeat_after_a_crash() {
 
 #[test]
 fn the_guide_to_undoing_is_true() {
-    follow(include_str!("../../../docs/undoing.md"));
+    follow(include_str!("../../../docs/guides/undoing.md"));
 }

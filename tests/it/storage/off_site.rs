@@ -1,6 +1,7 @@
 //! Copies of a backup off the machine, and the age of the last backup.
 //!
-//! Invariant: the recipe is that of docs/backup.md, with the real restic and a local repository.
+//! Invariant: the recipe is that of docs/operating/backup.md, with the real restic and a local
+//! repository.
 
 use std::fs;
 use std::path::Path;

@@ -7,7 +7,8 @@
 //!
 //! Each dashboard has its own cookie, named after the port and path in the browser's address bar
 //! and scoped to that path. The cookie has no node-specific state, so every coordinator accepts it.
-//! Browsers send a cookie to every port of a host; see docs/security.md for the consequences.
+//! Browsers send a cookie to every port of a host; see docs/operating/security.md for the
+//! consequences.
 
 use std::sync::Arc;
 

@@ -27,7 +27,7 @@ pub(crate) enum BrokerError {
     Timeout(Duration),
     #[error(
         "no response within {} s from the queue {queue}. If the broker runs, the queue may have no \
-         leader; docs/repairs.md says how to start an election",
+         leader; docs/operating/repairs.md says how to start an election",
         limit.as_secs()
     )]
     QueueTimeout { queue: String, limit: Duration },

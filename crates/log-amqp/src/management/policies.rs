@@ -6,8 +6,8 @@
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-/// What a policy must not set for the queues of counters (docs/rabbitmq.md, "What must not be set
-/// on the broker").
+/// What a policy must not set for the queues of counters (docs/cluster/rabbitmq.md, "What must not
+/// be set on the broker").
 const HARMFUL: [&str; 6] = [
     "delayed-retry-max",
     "delayed-retry-min",

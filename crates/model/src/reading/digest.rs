@@ -1,5 +1,5 @@
 //! The digest of a meter: the sum of its list entries' hashes, modulo 2^96
-//! (docs/meters.md#digests).
+//! (docs/guides/meters.md#digests).
 //!
 //! Invariant: an entry's hash never changes between releases, because summaries and books store
 //! digests.

@@ -188,11 +188,11 @@
 //! # Costs
 //!
 //! A key takes about 14 bytes of disk, and a tenant about 10 more in each run that has keys of it.
-//! An id with a time has a row of about 13, and a total takes 3. docs/sizing.md covers readings. A
-//! compaction needs the disk space of its inputs a second time until it ends. Memtables, filters
-//! and the counts that were read last take [`DiskOptions::memory_bytes_max`], independent of the
-//! number of keys. The names in memtables, and while they are sorted, take at most half of that in
-//! addition, and the indexes 24 to 60 bytes per block of up to 340 keys.
+//! An id with a time has a row of about 13, and a total takes 3. docs/operating/sizing.md covers
+//! readings. A compaction needs the disk space of its inputs a second time until it ends.
+//! Memtables, filters and the counts that were read last take [`DiskOptions::memory_bytes_max`],
+//! independent of the number of keys. The names in memtables, and while they are sorted, take at
+//! most half of that in addition, and the indexes 24 to 60 bytes per block of up to 340 keys.
 //!
 //! # Limits
 //!

@@ -1,7 +1,7 @@
 //! Which distinct counts and digests are right for the readings that clients have sent.
 //!
 //! Invariant: once all posts are acknowledged and a list has shown their ids, one answer is left.
-//! The digest follows docs/meters.md, and shares only the hash function with the product.
+//! The digest follows docs/guides/meters.md, and shares only the hash function with the product.
 
 use std::collections::BTreeSet;
 

@@ -156,7 +156,7 @@ async fn a_lost_reading_that_arrives_between_list_and_lookup_is_not_refunded() {
     }
 }
 
-/// The reason for the order of the steps in docs/forgetting.md.
+/// The reason for the order of the steps in docs/guides/forgetting.md.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_closing_links_a_name_to_its_alias_unless_the_period_was_final_before() {
     let (node, first, late) = (Node::start(&[]), Books::new(), Books::new());

@@ -34,8 +34,12 @@ fn the_documented_limits_are_those_of_the_code() {
         FILES_MAX as u64,
         MERGED_MAX as u64,
     ];
-    let manual = include_str!("../../../../../docs/guarantees.md");
-    assert_eq!(numbers_of_table(manual), limits, "docs/guarantees.md");
+    let manual = include_str!("../../../../../docs/reference/guarantees.md");
+    assert_eq!(
+        numbers_of_table(manual),
+        limits,
+        "docs/reference/guarantees.md"
+    );
     assert_eq!(numbers_of_table(include_str!("../mod.rs")), limits);
 }
 
