@@ -23,7 +23,7 @@ use headcount_counter::{CounterTask, LocalCounter};
 use headcount_http::{BodyLimits, CounterApp, Endpoint, ServerLimits, counter_routes, serve};
 use headcount_log::{LocalLog, Log, local};
 use headcount_model::{
-    Aggregate, Batch, BatchId, CounterName, Epoch, Horizon, ItemHash, PageOf, Partition,
+    Aggregate, Batch, BatchId, CounterName, Epoch, Horizon, ItemHash, MeterPageQuery, Partition,
     Partitioning, Period, Quarter, TenantItems, TenantName,
 };
 use headcount_rpc::messages::HASHED_METERS_PATH;
@@ -376,7 +376,7 @@ async fn counters_of_one_node_share_a_request_and_answer_for_themselves() {
 }
 
 fn meter_query(aggregate: Aggregate) -> MeterQuery {
-    let page = PageOf {
+    let page = MeterPageQuery {
         tenants: Vec::new(),
         meter: "m".to_owned(),
         aggregate,

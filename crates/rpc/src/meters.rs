@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::{Answer, Query, SCAN_TIME_MAX, Share};
-use headcount_model::{MeterQuestion, Metered};
+use headcount_model::{MeterAnswer, MeterQuestion};
 
 /// Requests a page of a meter or of a list, the meters of a tenant, or the versions of an id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,11 +30,11 @@ impl MeterQuery {
 }
 
 impl Query for MeterQuery {
-    type Value = Metered;
+    type Value = MeterAnswer;
 
     const WORK_TIME_MAX: Duration = SCAN_TIME_MAX;
 
-    fn fits(&self, answer: &Answer<Metered>) -> bool {
+    fn fits(&self, answer: &Answer<MeterAnswer>) -> bool {
         let Some(asked) = self.question.page() else {
             return true;
         };

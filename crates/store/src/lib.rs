@@ -41,9 +41,9 @@ use std::sync::Arc;
 use parking_lot::RwLockReadGuard;
 
 use headcount_model::{
-    BatchId, GroupName, Growth, ItemHash, KeptGeneration, Marks, MeterQuestion, Metered, Partition,
-    PartitionCounts, Partitioning, Position, PurgeProgress, TenantItems, TenantName, TenantRange,
-    Verdict,
+    BatchId, GroupName, Growth, ItemHash, KeptGeneration, Marks, MeterAnswer, MeterQuestion,
+    Partition, PartitionCounts, Partitioning, Position, PurgeProgress, TenantItems, TenantName,
+    TenantRange, Verdict,
 };
 
 /// Disk space and memory that a store uses.
@@ -446,8 +446,8 @@ pub trait StoreReader: Clone + Send + Sync + 'static {
         &self,
         _committed: &RwLockReadGuard<'_, CommittedState>,
         _question: &MeterQuestion,
-    ) -> PendingRead<Scan<Metered>> {
-        PendingRead::Known(Scan::Done(Metered::default()))
+    ) -> PendingRead<Scan<MeterAnswer>> {
+        PendingRead::Known(Scan::Done(MeterAnswer::default()))
     }
 
     /// Like [`meters`](Self::meters), but a read that turns out to be long continues while the
@@ -457,7 +457,7 @@ pub trait StoreReader: Clone + Send + Sync + 'static {
         committed: &RwLockReadGuard<'_, CommittedState>,
         question: &MeterQuestion,
         _may_continue: usage::MayContinue,
-    ) -> PendingRead<Scan<Metered>> {
+    ) -> PendingRead<Scan<MeterAnswer>> {
         self.meters(committed, question)
     }
 

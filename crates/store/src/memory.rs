@@ -16,7 +16,7 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 use headcount_model::{
     BatchId, GroupKind, GroupName, Growth, Horizon, ItemHash, KeptGeneration, Marks, Measure,
-    MeterQuestion, Metered, Miss, Partition, PartitionCounts, Position, Shape, TenantItems,
+    MeterAnswer, MeterQuestion, Miss, Partition, PartitionCounts, Position, Shape, TenantItems,
     TenantName, TenantRange, Usage, Verdict,
 };
 
@@ -538,7 +538,7 @@ impl StoreReader for MemoryReader {
         &self,
         committed: &RwLockReadGuard<'_, CommittedState>,
         question: &MeterQuestion,
-    ) -> PendingRead<Scan<Metered>> {
+    ) -> PendingRead<Scan<MeterAnswer>> {
         let mut begun = Begun::new(question.clone(), committed);
         begun.add(&self.shared.items.read().meters(committed.horizon()));
         let found = begun.finish(&[], &|_| false);

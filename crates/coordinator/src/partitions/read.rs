@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::PartitionedCoordinator;
 use crate::{Combine, Consistency, Read, ReadError, ReadOptions};
 use headcount_model::{
-    DISTINCT_PAIRS_MAX, Growth, MeterQuestion, Metered, Partition, Partitioning, TenantGrowth,
+    DISTINCT_PAIRS_MAX, Growth, MeterAnswer, MeterQuestion, Partition, Partitioning, TenantGrowth,
     TenantName,
 };
 use headcount_rpc::{
@@ -139,11 +139,11 @@ impl Divide for MeterQuery {
             .is_some_and(|asked| asked.members_max() == DISTINCT_PAIRS_MAX)
     }
 
-    fn is_settled(&self, found: &Metered) -> bool {
+    fn is_settled(&self, found: &MeterAnswer) -> bool {
         self.question.tenant().is_some() && found.page.too_large.is_some()
     }
 
-    fn counts_any(&self, found: &Metered, is_selected: impl Fn(&TenantName) -> bool) -> bool {
+    fn counts_any(&self, found: &MeterAnswer, is_selected: impl Fn(&TenantName) -> bool) -> bool {
         match &self.question {
             MeterQuestion::Page(_) | MeterQuestion::PageBetween(_) => found
                 .page
@@ -162,8 +162,8 @@ impl Divide for MeterQuery {
         }
     }
 
-    fn sum(&self, answers: Vec<Metered>) -> Metered {
-        Metered::sum(answers, &self.question)
+    fn sum(&self, answers: Vec<MeterAnswer>) -> MeterAnswer {
+        MeterAnswer::sum(answers, &self.question)
     }
 }
 
@@ -226,8 +226,8 @@ impl PartitionedCoordinator {
         };
         if matches!(read, Ok(_) | Err(ReadError::NotCovered)) {
             let exact = read.as_ref().is_ok_and(|read| read.exact);
-            let meters = &self.part(Partition(0)).inner.reader.meters;
-            meters.reads(options.consistency, exact).increment(1);
+            let metrics = &self.part(Partition(0)).inner.reader.metrics;
+            metrics.reads(options.consistency, exact).increment(1);
         }
         read
     }

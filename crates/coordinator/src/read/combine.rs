@@ -7,7 +7,9 @@
 
 use std::collections::BTreeSet;
 
-use headcount_model::{Metered, Partition, PartitionCounts, Partitioning, Requirement, TenantName};
+use headcount_model::{
+    MeterAnswer, Partition, PartitionCounts, Partitioning, Requirement, TenantName,
+};
 use headcount_rpc::{
     Answer, ContainsQuery, CountsQuery, ListQuery, Listing, MeterQuery, Query, Scanned, UsageQuery,
 };
@@ -174,24 +176,24 @@ impl Combine for UsageQuery {
 }
 
 impl Combine for MeterQuery {
-    type Output = Metered;
+    type Output = MeterAnswer;
 
     fn is_large(&self) -> bool {
         self.question.is_large()
     }
 
     /// Picks the answer with the most ids, not the highest sum: a correction may lower a sum.
-    fn combine(&self, selection: &Selection<Metered>) -> Metered {
+    fn combine(&self, selection: &Selection<MeterAnswer>) -> MeterAnswer {
         let answers = selection.chosen().map(|answer| &answer.value);
         let fullest = answers.max_by_key(|metered| (metered.ids, metered.horizon));
         let horizons = selection.answers.iter().map(|answer| answer.value.horizon);
-        Metered {
+        MeterAnswer {
             horizon: horizons.max().unwrap_or_default(),
             ..fullest.cloned().unwrap_or_default()
         }
     }
 
-    fn combine_owned(&self, mut selection: Selection<Metered>) -> Metered {
+    fn combine_owned(&self, mut selection: Selection<MeterAnswer>) -> MeterAnswer {
         match &mut selection.answers[..] {
             [only] => std::mem::take(&mut only.value),
             _ => self.combine(&selection),

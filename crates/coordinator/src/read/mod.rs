@@ -9,7 +9,7 @@ mod cold_epochs;
 mod combine;
 mod fanout;
 mod hedging;
-pub(crate) mod meters;
+pub(crate) mod metrics;
 mod requirement;
 mod scan;
 
@@ -30,7 +30,7 @@ use crate::write::Writer;
 use headcount_model::{Horizon, Partition, Token};
 use headcount_rpc::ReplicaQuery;
 use hedging::HEDGE_DELAY;
-use meters::Meters;
+use metrics::Metrics;
 
 /// What a read must include.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -128,7 +128,7 @@ pub(crate) struct Reader {
     writer: Arc<Writer>,
     members: Arc<Members>,
     pub session: SessionRequirement,
-    pub meters: Meters,
+    pub metrics: Metrics,
     preferred: PreferredCounter,
     listing_time: ListingTime,
     /// When [`STARTUP`] is over.
@@ -145,7 +145,7 @@ impl Reader {
             session: SessionRequirement::new(writer.epoch),
             writer,
             members,
-            meters: Meters::new(),
+            metrics: Metrics::new(),
             preferred: PreferredCounter::default(),
             listing_time: ListingTime::default(),
             startup_ends_at: Instant::now() + STARTUP,

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::limit::Scope;
 use headcount_model::{
-    Aggregate, Cell, DISTINCT_PAIRS_MAX, Decimal, DistinctOf, PageOf, Period, Quarter, TenantCells,
-    TenantName, TenantSpan,
+    Aggregate, Cell, DISTINCT_PAIRS_MAX, Decimal, DistinctOf, MeterPageQuery, Period, Quarter,
+    TenantCells, TenantName, TenantSpan,
 };
 use headcount_rpc::messages::LimitMeasure;
 
@@ -69,7 +69,7 @@ impl TotalsRead {
     }
 
     /// The query; `None` if the period ends before it starts.
-    pub(super) fn page(&self, tenant: &TenantName) -> Option<PageOf> {
+    pub(super) fn page(&self, tenant: &TenantName) -> Option<MeterPageQuery> {
         let Scope {
             meter,
             measure,
@@ -81,7 +81,7 @@ impl TotalsRead {
                 .clone()
                 .map(|by| (by, self.scopes.keys().cloned().collect())),
         );
-        Some(PageOf {
+        Some(MeterPageQuery {
             tenants: vec![TenantSpan::One(tenant.clone())],
             meter,
             aggregate: self.aggregate(),

@@ -21,8 +21,8 @@ use crate::{
 use headcount_log::{AppendError, Log};
 use headcount_model::{
     Aggregate, BarrierEpochs, Batch, Decimal, Entropy, Epoch, GroupedItems, ItemHash, Labels,
-    MeterQuestion, Metered, NewItems, PageOf, Partition, Partitioning, TenantCells, TenantName,
-    Version,
+    MeterAnswer, MeterPageQuery, MeterQuestion, NewItems, Partition, Partitioning, TenantCells,
+    TenantName, Version,
 };
 use headcount_rpc::messages::{ForwardedSpend, Message, SpendDecision};
 use headcount_runtime::supervisor::Supervisor;
@@ -123,7 +123,7 @@ impl Log for Store {
     }
 }
 
-fn answer(readings: &Readings, asked: &PageOf) -> TenantCells {
+fn answer(readings: &Readings, asked: &MeterPageQuery) -> TenantCells {
     let measure = match (&asked.distinct, asked.aggregate) {
         (Some(of), _) => LimitMeasure::Distinct(of.name.clone()),
         (_, Aggregate::Count) => LimitMeasure::Count,
@@ -158,8 +158,8 @@ pub(crate) struct Node {
 impl Backend for Node {
     type Error = ();
 
-    async fn read(&self, question: MeterQuestion) -> Result<Read<Metered>, ()> {
-        let (mut stored, mut value) = (self.store.0.lock(), Metered::default());
+    async fn read(&self, question: MeterQuestion) -> Result<Read<MeterAnswer>, ()> {
+        let (mut stored, mut value) = (self.store.0.lock(), MeterAnswer::default());
         let reads = stored.reads;
         if let Some((_, late)) = stored.late.take_if(|(after, _)| *after == reads) {
             stored.readings.extend(late);

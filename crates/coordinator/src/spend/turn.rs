@@ -10,7 +10,7 @@ use super::limit::{Scope, Spend};
 use super::reads::{self, TotalsRead};
 use crate::{Read, ReadError, Receipt, WriteError};
 use headcount_model::{
-    Decimal, GroupName, GroupedItems, MeterQuestion, Metered, TenantItems, TenantName, Token,
+    Decimal, GroupName, GroupedItems, MeterAnswer, MeterQuestion, TenantItems, TenantName, Token,
 };
 use headcount_rpc::messages::{LimitMeasure, Verdict};
 
@@ -31,7 +31,7 @@ pub trait Backend: Send + Sync + 'static {
     fn read(
         &self,
         question: MeterQuestion,
-    ) -> impl Future<Output = Result<Read<Metered>, Self::Error>> + Send;
+    ) -> impl Future<Output = Result<Read<MeterAnswer>, Self::Error>> + Send;
 
     /// Makes readings durable. Must not return while an append may still succeed, except with
     /// [`WriteError::LogEnded`]: see [`crate::PartitionedCoordinator::write_without_timeout`].
@@ -132,7 +132,7 @@ pub(super) fn plan(mut spends: &[&Spend]) -> (usize, Vec<TotalsRead>) {
 async fn read_exactly<B: Backend>(
     backend: &B,
     question: MeterQuestion,
-) -> Result<Metered, SpendError<B::Error>> {
+) -> Result<MeterAnswer, SpendError<B::Error>> {
     let Read { value, exact, .. } = backend.read(question).await.map_err(SpendError::Read)?;
     let is_complete = value.page.end.is_none() && value.page.too_large.is_none();
     (exact && is_complete)
@@ -174,7 +174,7 @@ async fn read_ids<B: Backend>(
     // An answer omits ids when it grows too large, but never its first id.
     while !unread.is_empty() {
         let question = MeterQuestion::ById(tenant.clone(), std::mem::take(&mut unread));
-        let Metered { by_id, expired, .. } = read_exactly(backend, question).await?;
+        let MeterAnswer { by_id, expired, .. } = read_exactly(backend, question).await?;
         for spend in spends {
             if let Some(expired) = expired.get(&spend.hash) {
                 state.learn_expired(spend, expired);

@@ -5,7 +5,7 @@
 use super::scripted::SCAN_TIME;
 use super::*;
 use headcount_model::{
-    Aggregate, CheckedTenant, GroupName, Measure, PageOf, Period, Quarter, Version,
+    Aggregate, CheckedTenant, GroupName, Measure, MeterPageQuery, Period, Quarter, Version,
 };
 use headcount_rpc::{MeterQuery, Scanned, UsageQuery};
 
@@ -117,7 +117,7 @@ async fn what_an_older_node_takes_is_taken_before_all_have_agreed_to_keep_ids() 
 }
 
 pub(super) fn meter_query(aggregate: Aggregate) -> MeterQuery {
-    let page = PageOf {
+    let page = MeterPageQuery {
         tenants: Vec::new(),
         meter: "m".to_owned(),
         aggregate,

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use headcount_model::{
-    AcceptanceEffect, Batch, BatchId, Epoch, EpochsDigest, Horizon, LossId, Metered, Partition,
+    AcceptanceEffect, Batch, BatchId, Epoch, EpochsDigest, Horizon, LossId, MeterAnswer, Partition,
     Position, Requirement, Sequence, TenantName, Usage,
 };
 use headcount_rpc::{
@@ -328,10 +328,10 @@ impl Answers<MeterQuery> for Scripted {
             if query.question.begins_before(horizon) {
                 return Err(QueryError::Expired(horizon));
             }
-            let value = Metered {
+            let value = MeterAnswer {
                 horizon,
                 ids: value[0][0],
-                ..Metered::default()
+                ..MeterAnswer::default()
             };
             Ok(Answer { coverage, value })
         }

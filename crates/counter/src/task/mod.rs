@@ -32,7 +32,7 @@ mod halt_tests;
 pub(crate) mod loss_acceptance;
 #[cfg(test)]
 mod loss_acceptance_tests;
-pub(crate) mod meters;
+pub(crate) mod metrics;
 pub(crate) mod pending;
 
 use std::sync::Arc;
@@ -50,7 +50,7 @@ use headcount_model::{Batch, BatchId, Epoch, TenantItems};
 use headcount_runtime::clock::now_ms;
 use headcount_store::{Store, StoreError, StoreReader};
 use loss_acceptance::Own;
-use meters::Meters;
+use metrics::Metrics;
 use pending::Pending;
 
 /// Interval at which the store is checked for failures, also while nothing is delivered.
@@ -111,7 +111,7 @@ pub struct CounterTask<S: Store, D: Deliveries> {
     /// One timer for the whole run: setting a new timer for each event would wake the thread that
     /// drives the timers.
     checks: Option<Interval>,
-    pub(super) meters: Meters,
+    pub(super) metrics: Metrics,
 }
 
 impl<S: Store, D: Deliveries> CounterTask<S, D> {
@@ -137,7 +137,7 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
             commands,
             control,
             checks: None,
-            meters: Meters::new(),
+            metrics: Metrics::new(),
         };
         (task, handle)
     }
@@ -236,7 +236,7 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
         let pending = &mut self.pending;
         if pending.due.is_none() {
             self.progress.set_pending(Some(now));
-            self.meters.delivered(now);
+            self.metrics.delivered(now);
         }
         pending.due = Some(pending.due.map_or(due, |earlier| earlier.min(due)));
         pending.up_to = tag;
@@ -322,7 +322,7 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
         }
         let (counter, batches) = (&self.own.name, self.recorded.len());
         let span = tracing::debug_span!("commit", counter, batches);
-        let (mut kept, duration) = span.in_scope(|| self.meters.commit(|| self.store.commit()));
+        let (mut kept, duration) = span.in_scope(|| self.metrics.commit(|| self.store.commit()));
         if let (Ok(()), Some(generation)) = (&kept, pending.generation) {
             kept = self.store.set_generation(generation);
         }
@@ -333,7 +333,7 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
             }
             kept => kept?,
         }
-        self.meters.committed(&pending);
+        self.metrics.committed(&pending);
         for id in &self.recorded {
             let (partition, epoch, sequence) = (id.partition, id.epoch, id.sequence);
             tracing::debug!(parent: &span, %partition, %epoch, sequence, "batch committed");
@@ -403,7 +403,7 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
     pub(super) fn refuse(&mut self, pending: &Pending, why: &str) {
         self.recorded.clear();
         self.progress.set_pending(None);
-        self.meters.interrupted();
+        self.metrics.interrupted();
         let is_final = self.note_full(pending.up_to, why);
         if is_final {
             // The deliveries before these barriers were dropped, so the barriers have passed.
@@ -418,7 +418,7 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
     fn note_full(&mut self, up_to: DeliveryTag, why: &str) -> bool {
         let told = format!("{why}; the counter resumes automatically once there is room");
         self.progress.set_full(Some(told));
-        self.meters.full.set(1.0);
+        self.metrics.full.set(1.0);
         self.deliveries.refuse(up_to, why)
     }
 
@@ -434,7 +434,7 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
             }
             (None, true) => {
                 self.progress.set_full(None);
-                self.meters.full.set(0.0);
+                self.metrics.full.set(0.0);
                 self.deliveries.resume();
             }
             _ => {}

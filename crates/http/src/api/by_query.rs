@@ -14,7 +14,7 @@ use utoipa::IntoParams;
 use super::ids::cohorts::{CohortsAnswer, get_cohorts};
 use super::ids::items::{self, ItemAnswer};
 use super::ids::usage::{self, MeasureParams, PeriodParams, SinceParam, UsageAnswer};
-use super::metering::meters::{self, MeterAnswer, MetersAnswer};
+use super::metering::meters::{self, MeterResponse, MetersAnswer};
 use super::metering::reading_list::{self, ListParams, ReadingsAnswer};
 use super::metering::reading_lookup::{self, ReadingAnswer};
 use super::openapi_types::{
@@ -215,7 +215,7 @@ pub(crate) async fn get_meters_by_query(
         TenantQuery, MeterInQuery, PeriodParams, SelectionParams, ReadParams, TopParam, SinceParam,
     ),
     responses(
-        (status = 200, description = "The meter of the tenant.", body = MeterAnswer),
+        (status = 200, description = "The meter of the tenant.", body = MeterResponse),
         ReadProblems,
         ExpiredPeriod,
         KeyProblems,

@@ -41,7 +41,8 @@ struct LiveAnswer {
     /// Why posts are refused; none if they are accepted.
     refuses_posts: Option<String>,
     /// Why answers are not exact; none if they are.
-    is_inexact: Option<String>,
+    #[serde(rename = "is_inexact")]
+    inexact_reason: Option<String>,
     /// Distinct ids over all tenants; `None` if some partition had no responding counter.
     items: Option<u64>,
     /// Readings of all tenants; none if no counter of a partition reports them.
@@ -75,7 +76,7 @@ pub(crate) async fn record(app: Weak<App>) {
 /// Determines the state of the cluster, and what happened since `before`.
 async fn take_sample(app: &App, before: Option<&NodeSample>) -> (NodeSample, LiveAnswer) {
     let counters = app.coordinator.counters().await;
-    let (refuses_posts, is_inexact) = health::reasons(app, &counters);
+    let (refuses_posts, inexact_reason) = health::reasons(app, &counters);
     let rendered = (app.render_metrics)();
     let answers = counters
         .iter()
@@ -84,7 +85,7 @@ async fn take_sample(app: &App, before: Option<&NodeSample>) -> (NodeSample, Liv
     let answer = LiveAnswer {
         version: env!("CARGO_PKG_VERSION"),
         refuses_posts,
-        is_inexact,
+        inexact_reason,
         items: sample.items,
         readings: sample.readings,
         now: sample.since(before.unwrap_or(&sample), now_ms()),

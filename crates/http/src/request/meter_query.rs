@@ -11,7 +11,8 @@ use crate::error::Problem;
 use headcount_calendar::Schedule;
 use headcount_model::{
     Aggregate, DIMENSIONS_MAX, DISTINCT_PAIRS_MAX, Decimal, DistinctOf, METER_CELLS_MAX,
-    METER_GROUPS_MAX, PageEnd, PageOf, Quarter, TenantSpan, check_dimension, check_meter_name,
+    METER_GROUPS_MAX, MeterPageQuery, PageEnd, Quarter, TenantSpan, check_dimension,
+    check_meter_name,
 };
 
 /// The greatest `limit`.
@@ -116,7 +117,7 @@ pub(crate) fn page_of(
     meter: &str,
     schedule: &Schedule,
     params: &QueryParams,
-) -> Result<PageOf, Problem> {
+) -> Result<MeterPageQuery, Problem> {
     let (aggregate, distinct) = measure(params)?;
     let by = params
         .one("by")?
@@ -136,7 +137,7 @@ pub(crate) fn page_of(
     if (instants_ms.iter()).all(|time_ms| Quarter::of_ms(*time_ms).start_ms() == *time_ms) {
         instants_ms.clear();
     }
-    Ok(PageOf {
+    Ok(MeterPageQuery {
         tenants,
         meter: name("The meter", meter)?.to_owned(),
         aggregate,
@@ -222,7 +223,7 @@ pub(crate) fn at_least(params: &QueryParams) -> Result<Option<Decimal>, Problem>
 /// Parses `top`, and checks it against the rest of the query.
 pub(crate) fn top(
     params: &QueryParams,
-    asked: &PageOf,
+    asked: &MeterPageQuery,
     ranked: Ranked,
 ) -> Result<Option<usize>, Problem> {
     let Some(top) = params.number("top", 1, TOP_MAX)?.map(|top| top as usize) else {

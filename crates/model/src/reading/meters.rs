@@ -31,7 +31,7 @@ pub enum Aggregate {
     Max,
     /// The value with the latest time. The greatest value wins a tie.
     Latest,
-    /// The number of different values of a dimension: see [`PageOf::distinct`].
+    /// The number of different values of a dimension: see [`MeterPageQuery::distinct`].
     Distinct,
     /// The [`Digest`] of the list entries.
     Digest,
@@ -73,7 +73,7 @@ impl Aggregate {
     /// Merges two cells.
     #[inline]
     #[must_use]
-    pub fn of_both(self, one: Cell, other: Cell) -> Cell {
+    pub fn merge(self, one: Cell, other: Cell) -> Cell {
         match (one, other) {
             (Some((_, one)), Some((_, other))) if self == Self::Digest => {
                 Some((0, Digest::from(one + other).into()))
@@ -83,6 +83,12 @@ impl Aggregate {
         }
     }
 
+    /// The former name of [`Self::merge`].
+    #[must_use]
+    pub fn of_both(self, one: Cell, other: Cell) -> Cell {
+        self.merge(one, other)
+    }
+
     /// The total of `cells`; `None` for the maximum or the latest of no values. Distinct counts do
     /// not add up, so their total is taken from an extra cell after the buckets.
     #[must_use]
@@ -90,16 +96,14 @@ impl Aggregate {
         if self == Self::Distinct {
             return Some(cells.last().copied().flatten().unwrap_or_default().1);
         }
-        let all = cells
-            .iter()
-            .fold(None, |all, cell| self.of_both(all, *cell));
+        let all = cells.iter().fold(None, |all, cell| self.merge(all, *cell));
         all.map(|(_, value)| value)
             .or(self.adds().then_some(Decimal::ZERO))
     }
 
     pub(super) fn add_to(self, cells: &mut [Cell], others: &[Cell]) {
         for (cell, other) in cells.iter_mut().zip(others) {
-            *cell = self.of_both(*cell, *other);
+            *cell = self.merge(*cell, *other);
         }
     }
 }
@@ -134,8 +138,8 @@ impl TenantSpan {
     }
 }
 
-/// A group's dimension values, in the order of [`PageOf::by`]. A missing dimension is the empty
-/// string, so it sorts first.
+/// A group's dimension values, in the order of [`MeterPageQuery::by`]. A missing dimension is the
+/// empty string, so it sorts first.
 pub type GroupKey = Vec<String>;
 
 /// Where a page ends: after one of a tenant's groups, or after the whole tenant.
@@ -192,9 +196,12 @@ pub struct DistinctOf {
     pub members_max: usize,
 }
 
+/// The former name of [`MeterPageQuery`].
+pub type PageOf = MeterPageQuery;
+
 /// A query for a page of the tenants that have a meter, with their buckets and groups.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PageOf {
+pub struct MeterPageQuery {
     /// The tenants: ascending, each once.
     pub tenants: Vec<TenantSpan>,
     /// The meter.
@@ -219,7 +226,7 @@ pub struct PageOf {
     pub limits: (usize, usize),
 }
 
-impl PageOf {
+impl MeterPageQuery {
     /// Maximum number of [members](crate::ValueSet) in one partition's page; 0 unless the query is
     /// a distinct count.
     #[must_use]

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::distinct::{DISTINCT_BATCH_MAX, DISTINCT_PAIRS_MAX, Member, ValueSet};
-use super::meters::{Aggregate, Cell, GroupKey, PageEnd, PageOf};
+use super::meters::{Aggregate, Cell, GroupKey, MeterPageQuery, PageEnd};
 use crate::{Decimal, TenantName};
 
 /// The buckets of a tenant, and some of its groups.
@@ -97,7 +97,7 @@ impl TenantCells {
     }
 }
 
-/// The answer to [`PageOf`].
+/// The answer to [`MeterPageQuery`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MeterPage {
     /// The tenants.
@@ -112,7 +112,7 @@ pub struct MeterPage {
 
 impl MeterPage {
     /// Merges in another partition's answer to the same query.
-    pub fn add(&mut self, other: Self, asked: &PageOf) {
+    pub fn add(&mut self, other: Self, asked: &MeterPageQuery) {
         let too_large = self.too_large.take().into_iter().chain(other.too_large);
         let mut fits = Vec::from_iter(too_large.map(|tenant| (tenant, Fit::Nothing)));
         for (tenant, cells) in other.tenants {
@@ -196,7 +196,7 @@ impl MeterPage {
 
     /// Drops the tenants whose total is below `least`, and makes the next page skip their remaining
     /// groups. Keeps a tenant that continues from the previous page.
-    pub fn keep_reached(&mut self, least: Decimal, asked: &PageOf) {
+    pub fn keep_reached(&mut self, least: Decimal, asked: &MeterPageQuery) {
         let begun = asked.after.as_ref().map(|end| &end.tenant);
         self.tenants.retain(|tenant, cells| {
             begun == Some(tenant) || asked.aggregate.value(&cells.buckets) >= Some(least)

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::list::{EntryPage, ListOf};
-use super::meters::{PageOf, TenantSpan};
+use super::meters::{MeterPageQuery, TenantSpan};
 use super::page::MeterPage;
 use super::versions::{ExpiredRevisions, Versions};
 use crate::{DISTINCT_PAIRS_SMALL, Horizon, ItemHash, TenantName};
@@ -19,25 +19,25 @@ pub const BY_ID_BYTES_MAX: usize = 512 << 10;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum MeterQuestion {
-    /// For [`Metered::page`].
-    Page(Box<PageOf>),
-    /// For [`Metered::names`].
+    /// For [`MeterAnswer::page`].
+    Page(Box<MeterPageQuery>),
+    /// For [`MeterAnswer::names`].
     Names(TenantName),
-    /// For [`Metered::versions`].
+    /// For [`MeterAnswer::versions`].
     Versions(TenantName, ItemHash),
-    /// For [`Metered::page`], with [`PageOf::instants_ms`]. Release 0.4 would silently ignore that
-    /// field, but rejects this separate variant.
-    PageBetween(Box<PageOf>),
-    /// For [`Metered::list`].
+    /// For [`MeterAnswer::page`], with [`MeterPageQuery::instants_ms`]. Release 0.4 would silently
+    /// ignore that field, but rejects this separate variant.
+    PageBetween(Box<MeterPageQuery>),
+    /// For [`MeterAnswer::list`].
     List(Box<ListOf>),
-    /// For [`Metered::names`], of all these tenants together.
+    /// For [`MeterAnswer::names`], of all these tenants together.
     NamesIn(Vec<TenantSpan>),
-    /// For [`Metered::by_id`].
+    /// For [`MeterAnswer::by_id`].
     ById(TenantName, BTreeSet<ItemHash>),
 }
 
-impl From<PageOf> for MeterQuestion {
-    fn from(asked: PageOf) -> Self {
+impl From<MeterPageQuery> for MeterQuestion {
+    fn from(asked: MeterPageQuery) -> Self {
         if asked.instants_ms.is_empty() {
             Self::Page(Box::new(asked))
         } else {
@@ -49,7 +49,7 @@ impl From<PageOf> for MeterQuestion {
 impl MeterQuestion {
     /// The page query, if the question asks for a page of a meter.
     #[must_use]
-    pub fn page(&self) -> Option<&PageOf> {
+    pub fn page(&self) -> Option<&MeterPageQuery> {
         match self {
             Self::Page(asked) | Self::PageBetween(asked) => Some(asked),
             Self::Names(_)
@@ -102,9 +102,12 @@ impl MeterQuestion {
     }
 }
 
+/// The former name of [`MeterAnswer`].
+pub type Metered = MeterAnswer;
+
 /// The answer to a [`MeterQuestion`]. Fields that were not requested are empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Metered {
+pub struct MeterAnswer {
     /// A page of a meter.
     pub page: MeterPage,
     /// A tenant's meters, with the names of their dimensions.
@@ -133,7 +136,7 @@ pub struct Metered {
     pub ids: u64,
 }
 
-impl Metered {
+impl MeterAnswer {
     /// Merges the answers of several partitions. The list has all entries up to the earliest page
     /// end.
     #[must_use]

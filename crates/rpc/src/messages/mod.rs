@@ -11,19 +11,18 @@
 //! | `POST /internal/v1/list` | [`Request`]`<ListQuery>` | [`Answer`]`<Listing>` |
 //! | `POST /internal/v1/usage` | [`Request`]`<UsageQuery>` | [`Answer`]`<Scanned>` |
 //! | `POST /internal/v1/usage/shaped` (windows, cohorts) | the same | the same |
-//! | `POST /internal/v1/meters` | [`Request`]`<MeterQuery>` | [`Answer`]`<Metered>`, [`Expired`] |
-//! | `POST /internal/v1/meters/hashed` (distinct, digest, several ids) | the same | the same |
-//! | `POST /internal/v1/erasure` | [`ErasureRequest`](super::ErasureRequest) | `ErasureReply` |
-//! | `GET /internal/v1/status` | | [`Status`](super::Status) |
-//! | `GET /internal/v1/growth` | | [`Growth`](headcount_model::Growth) |
-//! | `GET /internal/v1/snapshot` | | the bytes of a snapshot (`headcount-counter`) |
-//! | `GET /internal/v1/backup` (without a cluster secret) | | [`SecretFile`] |
-//! | `GET /internal/v1/backup/plan` | | [`BackupPlan`] |
-//! | `POST /internal/v1/backup` | [`BackupRequest`] | the bytes of a backup (`headcount-store`) |
-//! | `POST /internal/v1/backup/done` | [`BackupDone`] | the same |
-//! | `GET /internal/v1/loss` (a coordinator) | | [`LossPlan`] |
-//! | `POST /internal/v1/loss` (a coordinator) | [`LossRequest`] | [`LossReceipt`] |
-//! | `POST /internal/v1/spend` (a coordinator) | [`ForwardedSpend`] | [`SpendAnswer`] |
+//! | `POST /internal/v1/meters` | [`Request`]`<MeterQuery>` | [`Answer`]`<MeterAnswer>`,
+//! [`Expired`] | | `POST /internal/v1/meters/hashed` (distinct, digest, several ids) | the same |
+//! the same | | `POST /internal/v1/erasure` | [`ErasureRequest`](super::ErasureRequest) |
+//! `ErasureReply` | | `GET /internal/v1/status` | | [`Status`](super::Status) | | `GET
+//! /internal/v1/growth` | | [`Growth`](headcount_model::Growth) | | `GET /internal/v1/snapshot` | |
+//! the bytes of a snapshot (`headcount-counter`) | | `GET /internal/v1/backup` (without a cluster
+//! secret) | | [`SecretFile`] | | `GET /internal/v1/backup/plan` | | [`BackupPlan`] | | `POST
+//! /internal/v1/backup` | [`BackupRequest`] | the bytes of a backup (`headcount-store`) | | `POST
+//! /internal/v1/backup/done` | [`BackupDone`] | the same | | `GET /internal/v1/loss` (a
+//! coordinator) | | [`LossPlan`] | | `POST /internal/v1/loss` (a coordinator) | [`LossRequest`] |
+//! [`LossReceipt`] | | `POST /internal/v1/spend` (a coordinator) | [`ForwardedSpend`] |
+//! [`SpendAnswer`] |
 //!
 //! [`Answer`]: super::Answer
 //!

@@ -18,8 +18,8 @@ use crate::verify::recount;
 use crate::{Store, StoreError, StoreReader};
 use headcount_model::{
     Aggregate, DistinctOf, Generation, GroupName, ItemHash, KeptGeneration, ListOf, Measure,
-    MeterQuestion, Order, PageOf, Partition, Partitioning, Period, Position, Quarter, Shape,
-    TenantItems, TenantSpan, Version,
+    MeterPageQuery, MeterQuestion, Order, Partition, Partitioning, Period, Position, Quarter,
+    Shape, TenantItems, TenantSpan, Version,
 };
 
 /// Names and contents of a store's files.
@@ -235,7 +235,7 @@ fn read_meter(reader: &impl StoreReader, period: &Period) -> Result<(), StoreErr
         (Aggregate::Digest, 0),
     ];
     for (span, (aggregate, by)) in spans.flat_map(|span| std::iter::repeat(span).zip(measures)) {
-        let question = MeterQuestion::Page(Box::new(PageOf {
+        let question = MeterQuestion::Page(Box::new(MeterPageQuery {
             tenants: vec![span],
             meter: "m".to_owned(),
             aggregate,

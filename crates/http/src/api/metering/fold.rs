@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 
 use crate::error::Problem;
 use headcount_model::{
-    Aggregate, Cell, Decimal, GroupKey, METER_CELLS_MAX, METER_GROUPS_MAX, MeterPage, PageOf,
-    TenantCells, TenantName, ValueSet,
+    Aggregate, Cell, Decimal, GroupKey, METER_CELLS_MAX, METER_GROUPS_MAX, MeterPage,
+    MeterPageQuery, TenantCells, TenantName, ValueSet,
 };
 
 /// Accumulates consecutive pages of one query.
@@ -70,7 +70,7 @@ pub(super) struct TopGroups {
 }
 
 impl TopGroups {
-    pub(super) fn new(asked: &PageOf, top: usize) -> Self {
+    pub(super) fn new(asked: &MeterPageQuery, top: usize) -> Self {
         Self {
             buckets: None,
             ranking: Ranking::new(asked.aggregate, top),
@@ -111,7 +111,7 @@ pub(super) struct TopTenants {
 }
 
 impl TopTenants {
-    pub(super) fn new(asked: &PageOf, top: usize, least: Option<Decimal>) -> Self {
+    pub(super) fn new(asked: &MeterPageQuery, top: usize, least: Option<Decimal>) -> Self {
         let ranking = Ranking::new(asked.aggregate, top);
         Self { least, ranking }
     }
@@ -148,7 +148,7 @@ pub(super) struct Total {
 }
 
 impl Total {
-    pub(super) fn new(asked: &PageOf, top: Option<usize>) -> Self {
+    pub(super) fn new(asked: &MeterPageQuery, top: Option<usize>) -> Self {
         Self {
             aggregate: asked.aggregate,
             is_grouped: !asked.by.is_empty(),
@@ -174,7 +174,7 @@ impl Fold for Total {
         let (aggregate, groups_max) = (self.aggregate, self.rows_max());
         let add = |sums: &mut [Cell], cells: &[Cell]| {
             for (sum, cell) in sums.iter_mut().zip(cells) {
-                *sum = aggregate.of_both(*sum, *cell);
+                *sum = aggregate.merge(*sum, *cell);
             }
         };
         for tenant in page.tenants.into_values() {
@@ -223,8 +223,8 @@ mod tests {
     use super::*;
     use headcount_model::{Period, Quarter};
 
-    fn query(aggregate: Aggregate, by: &[&str]) -> PageOf {
-        PageOf {
+    fn query(aggregate: Aggregate, by: &[&str]) -> MeterPageQuery {
+        MeterPageQuery {
             tenants: Vec::new(),
             meter: "m".to_owned(),
             aggregate,

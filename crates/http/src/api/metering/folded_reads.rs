@@ -13,7 +13,7 @@ use crate::error::Problem;
 use crate::request::meter_query::TENANTS_MAX;
 use crate::usage_reads::MemoryPermit;
 use headcount_coordinator::{Read, ReadOptions};
-use headcount_model::{METER_GROUPS_MAX, PageOf, TenantSpan};
+use headcount_model::{METER_GROUPS_MAX, MeterPageQuery, TenantSpan};
 use headcount_rpc::SCAN_TIME_MAX;
 
 /// The result of a fold, with the permit for its memory.
@@ -28,7 +28,7 @@ impl MeterReads<'_> {
     /// Folds all pages of `asked`. The pages are as large as memory allows, whatever its limits.
     pub(super) async fn fold<F: Fold>(
         self,
-        asked: &PageOf,
+        asked: &MeterPageQuery,
         fold: F,
         options: ReadOptions,
     ) -> Result<Folded<F::Output>, Problem> {
@@ -45,7 +45,7 @@ impl MeterReads<'_> {
 
     async fn fold_pages<F: Fold>(
         self,
-        mut next: PageOf,
+        mut next: MeterPageQuery,
         mut fold: F,
         mut options: ReadOptions,
     ) -> Result<Folded<F::Output>, Problem> {

@@ -24,7 +24,7 @@ use crate::usage_reads::{Lane, MemoryPermit, SHARE_BYTES_MAX};
 use headcount_coordinator::{Consistency, Read, ReadOptions};
 use headcount_model::{
     Cell, DIMENSION_BYTES_MAX, DISTINCT_PAIRS_MAX, DISTINCT_PAIRS_SMALL, DistinctOf, ListOf,
-    MeterQuestion, Metered, PageEnd, PageOf, TenantName, TenantSpan, VERSION_BYTES_MAX,
+    MeterAnswer, MeterPageQuery, MeterQuestion, PageEnd, TenantName, TenantSpan, VERSION_BYTES_MAX,
 };
 use headcount_rpc::MeterQuery;
 
@@ -39,7 +39,7 @@ const MEMBER_BYTES: usize = 54;
 
 /// An answer, with the permit for its memory.
 pub(crate) struct ReservedRead {
-    pub(crate) read: Read<Metered>,
+    pub(crate) read: Read<MeterAnswer>,
     _memory: Option<MemoryPermit>,
 }
 
@@ -52,14 +52,14 @@ pub(crate) struct MeterReads<'a> {
 }
 
 /// Upper bounds on the memory of a tenant and of a group, in bytes.
-fn row_bytes(asked: &PageOf) -> (usize, usize) {
+fn row_bytes(asked: &MeterPageQuery) -> (usize, usize) {
     let row = ROW_BYTES + asked.period.buckets() * size_of::<Cell>();
     let key = asked.by.len() * (DIMENSION_BYTES_MAX + size_of::<String>());
     (row, row + key)
 }
 
 /// An upper bound on the memory that a page needs across all partitions, in bytes.
-fn page_bytes(asked: &PageOf, partitions: usize) -> usize {
+fn page_bytes(asked: &MeterPageQuery, partitions: usize) -> usize {
     let (tenants, groups) = asked.limits();
     let (row, group) = row_bytes(asked);
     let groups = if asked.by.is_empty() { 0 } else { groups };
@@ -68,7 +68,7 @@ fn page_bytes(asked: &PageOf, partitions: usize) -> usize {
 }
 
 /// Lowers the limits of `asked` so that the page fits into `bytes_max`, as far as possible.
-fn shrunk(asked: &PageOf, partitions: usize, mut bytes_max: usize) -> PageOf {
+fn shrunk(asked: &MeterPageQuery, partitions: usize, mut bytes_max: usize) -> MeterPageQuery {
     let mut shrunk = asked.clone();
     let mut distinct = shrunk.distinct.take();
     if let Some(DistinctOf { members_max, .. }) = &mut distinct {
@@ -81,7 +81,7 @@ fn shrunk(asked: &PageOf, partitions: usize, mut bytes_max: usize) -> PageOf {
     }
     let bytes = page_bytes(&shrunk, partitions).max(bytes_max);
     let [tenants, groups] = <[_; 2]>::from(asked.limits()).map(|limit| limit * bytes_max / bytes);
-    PageOf {
+    MeterPageQuery {
         limits: (tenants.max(1), groups.max(1)),
         distinct,
         ..shrunk
@@ -136,7 +136,7 @@ impl MeterReads<'_> {
     /// Reads a page of a meter.
     pub(crate) async fn page(
         self,
-        asked: &PageOf,
+        asked: &MeterPageQuery,
         mut options: ReadOptions,
     ) -> Result<ReservedRead, Problem> {
         let mut held = self.shrunk_page(asked, &mut options).await?;
@@ -159,11 +159,11 @@ impl MeterReads<'_> {
     /// Reads a page that has only `tenant`, with as many distinct values as are allowed.
     async fn large_tenant(
         self,
-        asked: &PageOf,
+        asked: &MeterPageQuery,
         tenant: TenantName,
         options: ReadOptions,
     ) -> Result<ReservedRead, Problem> {
-        let alone = PageOf {
+        let alone = MeterPageQuery {
             tenants: vec![TenantSpan::One(tenant.clone())],
             limits: shrunk(asked, 1, SHARE_BYTES_MAX).limits,
             ..asked.clone()
@@ -183,7 +183,7 @@ impl MeterReads<'_> {
     /// Reads a page that all partitions can build at once.
     async fn shrunk_page(
         self,
-        asked: &PageOf,
+        asked: &MeterPageQuery,
         options: &mut ReadOptions,
     ) -> Result<ReservedRead, Problem> {
         let partitions = self.partitions();
@@ -249,7 +249,7 @@ impl MeterReads<'_> {
         self,
         question: MeterQuestion,
         options: ReadOptions,
-    ) -> Result<Read<Metered>, Problem> {
+    ) -> Result<Read<MeterAnswer>, Problem> {
         Ok(self.read_reserving(question, 0, options).await?.read)
     }
 
@@ -273,7 +273,7 @@ impl MeterReads<'_> {
     /// Reads a page that may allocate up to `bytes`, unless it would have to wait for the memory.
     async fn read_if_memory_is_free(
         self,
-        asked: &PageOf,
+        asked: &MeterPageQuery,
         bytes: usize,
         options: &mut ReadOptions,
     ) -> Result<Option<ReservedRead>, Problem> {
@@ -291,7 +291,7 @@ impl MeterReads<'_> {
     /// Reserves the memory to keep `rows` tenants or groups across pages, and to serialize them.
     pub(super) async fn reserve_rows(
         self,
-        asked: &PageOf,
+        asked: &MeterPageQuery,
         rows: usize,
         options: &mut ReadOptions,
     ) -> Result<Option<MemoryPermit>, Problem> {
@@ -320,7 +320,7 @@ impl MeterReads<'_> {
         {
             return Err(Problem::older_counter(why));
         }
-        let scans = |page: &PageOf| {
+        let scans = |page: &MeterPageQuery| {
             !page.aggregate.adds() || !page.by.is_empty() || !page.filter.is_empty()
         };
         let is_scan =
@@ -354,7 +354,7 @@ mod tests {
 
     #[test]
     fn a_page_shrinks_only_as_far_as_its_memory_needs() {
-        let asked = PageOf {
+        let asked = MeterPageQuery {
             tenants: Vec::new(),
             meter: "m".to_owned(),
             aggregate: Aggregate::Sum,
@@ -374,7 +374,7 @@ mod tests {
             name: "user".to_owned(),
             members_max: DISTINCT_PAIRS_MAX,
         });
-        let counting = PageOf { distinct, ..asked };
+        let counting = MeterPageQuery { distinct, ..asked };
         for (partitions, bytes_max) in [
             (1, SHARE_BYTES_MAX),
             (64, SHARE_BYTES_MAX),

@@ -33,8 +33,8 @@ use crate::response::Whole;
 use headcount_calendar::{Resolution, Schedule};
 use headcount_coordinator::{Read, ReadOptions};
 use headcount_model::{
-    Cell, Decimal, MeterQuestion, PageEnd, PageOf, Partition, TENANT_CHARS_MAX, TenantCells,
-    TenantSpan,
+    Cell, Decimal, MeterPageQuery, MeterQuestion, PageEnd, Partition, TENANT_CHARS_MAX,
+    TenantCells, TenantSpan,
 };
 
 /// How long an invoice run looks for a tenant that has reached `at_least`, before it answers with
@@ -131,7 +131,8 @@ pub(crate) struct MeterFrame<'a> {
 
 /// A meter of a tenant. On every page, `total` and `buckets` cover all groups.
 #[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct MeterAnswer<'a> {
+#[schema(as = MeterAnswer)]
+pub(crate) struct MeterResponse<'a> {
     /// The tenant.
     tenant: &'a str,
     /// `true` if the tenant is erased; otherwise absent.
@@ -222,13 +223,13 @@ pub(crate) struct AllMetersAnswer {
 
 /// Converts the cells of a page into response types.
 pub(super) struct Writer<'a> {
-    asked: &'a PageOf,
+    asked: &'a MeterPageQuery,
     schedule: &'a Schedule,
     boundaries: Vec<String>,
 }
 
 impl<'a> Writer<'a> {
-    pub(super) fn new(asked: &'a PageOf, schedule: &'a Schedule) -> Self {
+    pub(super) fn new(asked: &'a MeterPageQuery, schedule: &'a Schedule) -> Self {
         Self {
             asked,
             schedule,
@@ -299,7 +300,7 @@ impl<'a> Writer<'a> {
         TenantParam, MeterParam, PeriodParams, SelectionParams, ReadParams, TopParam, SinceParam,
     ),
     responses(
-        (status = 200, description = "The meter of the tenant.", body = MeterAnswer),
+        (status = 200, description = "The meter of the tenant.", body = MeterResponse),
         ReadProblems,
         ExpiredPeriod,
         KeyProblems,
@@ -343,7 +344,7 @@ pub(crate) async fn get_meter(
         let frame = writer.frame(&held.read, page.end.as_ref(), &unknown);
         (page.tenants.get(&tenant), frame)
     };
-    let answer = MeterAnswer {
+    let answer = MeterResponse {
         tenant: &name,
         erased: cells.is_none() && app.is_erased(&name).await,
         measured: writer.measured(cells.map_or(&[], |cells| &cells.buckets)),
@@ -426,7 +427,7 @@ pub(crate) async fn get_meter_run(
 /// Reads a page of the tenants whose total has reached `least`, skipping pages without a match.
 async fn read_run(
     reads: MeterReads<'_>,
-    asked: &PageOf,
+    asked: &MeterPageQuery,
     least: Option<Decimal>,
     options: ReadOptions,
 ) -> Result<ReservedRead, Problem> {
@@ -544,7 +545,7 @@ mod tests {
     #[test]
     fn tenants_are_written_as_their_schema_serializes() {
         let [first, second] = ["a", "b\""].map(|name| TenantName::new(name).unwrap());
-        let asked = PageOf {
+        let asked = MeterPageQuery {
             tenants: Vec::new(),
             meter: "m".to_owned(),
             aggregate: Aggregate::Max,

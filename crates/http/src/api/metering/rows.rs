@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde::Serialize;
 
 use headcount_calendar::UtcTime;
-use headcount_model::{Aggregate, Cell, Entry, GroupKey, JsonWriter, PageOf, TenantName};
+use headcount_model::{Aggregate, Cell, Entry, GroupKey, JsonWriter, MeterPageQuery, TenantName};
 
 /// Serializes `answer`, and fills its empty array `field` with `rows`.
 pub(super) fn with_rows<T>(
@@ -47,7 +47,7 @@ pub(super) struct TenantRows<'a> {
 }
 
 impl<'a> TenantRows<'a> {
-    pub(super) fn new(asked: &'a PageOf, boundaries: &[String]) -> Self {
+    pub(super) fn new(asked: &'a MeterPageQuery, boundaries: &[String]) -> Self {
         let head = |[from, to]: &[String; 2]| format!(r#"{{"from":"{from}","to":"{to}","value":"#);
         let mut dimensions: Vec<_> = asked.by.iter().map(String::as_str).zip(0..).collect();
         dimensions.sort_unstable();

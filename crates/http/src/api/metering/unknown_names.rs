@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::meter_reads::MeterReads;
 use headcount_coordinator::{Consistency, Read, ReadOptions};
-use headcount_model::{MeterPage, MeterQuestion, Metered, PageOf, TenantSpan};
+use headcount_model::{MeterAnswer, MeterPage, MeterPageQuery, MeterQuestion, TenantSpan};
 
 /// Whether the page proves that the meter and all dimensions exist.
-fn shows_all_names(asked: &PageOf, page: &MeterPage) -> bool {
+fn shows_all_names(asked: &MeterPageQuery, page: &MeterPage) -> bool {
     let tenants = || page.tenants.values();
     let has_readings = || {
         tenants()
@@ -36,7 +36,7 @@ fn nearest<'n>(name: &str, known: impl Iterator<Item = &'n String>) -> Option<&'
 
 /// Builds a warning for each unknown name. If there is no known name to suggest, warns only if the
 /// unknown name excludes readings.
-fn warnings_by(asked: &PageOf, names: &BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
+fn warnings_by(asked: &MeterPageQuery, names: &BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
     let meter = &asked.meter;
     let Some(dimensions) = names.get(meter) else {
         let warning = |suggestion| {
@@ -64,8 +64,8 @@ impl MeterReads<'_> {
     /// Returns warnings about the unknown names in `asked`, given the result `read`.
     pub(super) async fn unknown_names(
         self,
-        asked: &PageOf,
-        read: &Read<Metered>,
+        asked: &MeterPageQuery,
+        read: &Read<MeterAnswer>,
         options: ReadOptions,
     ) -> Vec<String> {
         let is_late = !read.exact && options.consistency != Consistency::Eventual;

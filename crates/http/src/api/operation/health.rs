@@ -304,8 +304,8 @@ pub(crate) async fn get_metrics(State(app): State<Arc<App>>) -> Response {
     counters.iter().for_each(gauges::report);
     gauges::report_process(&counters);
     gauges::report_last_backup(app.last_backup_ms(&counters));
-    let (refuses_posts, is_inexact) = reasons(&app, &counters);
-    gauges::report_ready(refuses_posts.is_none(), is_inexact.is_none());
+    let (refuses_posts, inexact_reason) = reasons(&app, &counters);
+    gauges::report_ready(refuses_posts.is_none(), inexact_reason.is_none());
     app.coordinator.report();
     let rendered = (app.render_metrics)();
     let text = gauges::without_others(&rendered, &counters);

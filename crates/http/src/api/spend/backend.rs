@@ -11,7 +11,7 @@ use crate::connection::caller::Caller;
 use crate::error::Problem;
 use headcount_coordinator::spend::Backend;
 use headcount_coordinator::{Consistency, Read, ReadOptions, Receipt, WriteError};
-use headcount_model::{GroupedItems, MeterQuestion, Metered};
+use headcount_model::{GroupedItems, MeterAnswer, MeterQuestion};
 
 /// How long a read waits for an exact answer.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
@@ -19,7 +19,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(5);
 impl Backend for KeyBackend {
     type Error = Problem;
 
-    async fn read(&self, question: MeterQuestion) -> Result<Read<Metered>, Problem> {
+    async fn read(&self, question: MeterQuestion) -> Result<Read<MeterAnswer>, Problem> {
         let reads = MeterReads {
             app: &self.app,
             caller: &Caller::default(),

@@ -15,7 +15,7 @@ use super::excerpt::{Content, Excerpt, Readings};
 use super::few::FewReadings;
 use super::indexed::IndexedChunks;
 use crate::disk::chunk::record::{Change, FirstVersion, Record, StagedChange};
-use headcount_model::{ErasedTenants, ItemHash, PageOf, TenantName, TenantSpan};
+use headcount_model::{ErasedTenants, ItemHash, MeterPageQuery, TenantName, TenantSpan};
 
 /// The memory overhead per tenant, including its entry in an excerpt but not its name or rows.
 const TENANT_BYTES: usize = 160;
@@ -182,7 +182,7 @@ impl Meters {
     /// limit, it stops there and also returns that tenant's name.
     pub(crate) fn excerpt_for(
         &self,
-        asked: &PageOf,
+        asked: &MeterPageQuery,
         erased: &ErasedTenants,
     ) -> (Excerpt, Option<TenantName>) {
         let of_spans = asked.tenants.iter().flat_map(|span| {

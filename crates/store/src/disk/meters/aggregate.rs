@@ -13,7 +13,7 @@ use crate::disk::chunk::projection::Projection;
 use crate::disk::chunk::summary::Stretch;
 use crate::disk::rollup::{self, Totals};
 use headcount_model::{
-    Aggregate, Cell, Digest, GroupKey, METER_CELLS_MAX, PageOf, TenantCells, TenantName,
+    Aggregate, Cell, Digest, GroupKey, METER_CELLS_MAX, MeterPageQuery, TenantCells, TenantName,
 };
 
 /// The group limit of an extra pass, needed when cancelled groups took up the previous pass's
@@ -62,7 +62,7 @@ fn add_rows(query: &Query<'_>, projection: &Projection, rows: &[Row], groups: &m
         match &mut subtotals[code] {
             Some((_, subtotal)) if subtotal.bucket == bucket => {
                 subtotal.count = subtotal.count.wrapping_add(count);
-                subtotal.cell = aggregate.of_both(subtotal.cell, cell);
+                subtotal.cell = aggregate.merge(subtotal.cell, cell);
             }
             other => other
                 .replace((
@@ -81,7 +81,7 @@ fn add_rows(query: &Query<'_>, projection: &Projection, rows: &[Row], groups: &m
 }
 
 /// Adds the rollups of a sum or a count, which has one bucket and at most one dimension.
-fn add_rollups(asked: &PageOf, plan: &Plan, after: Option<&GroupKey>, groups: &mut Groups) {
+fn add_rollups(asked: &MeterPageQuery, plan: &Plan, after: Option<&GroupKey>, groups: &mut Groups) {
     let addend = |Totals { count, sum }| {
         let is_count = asked.aggregate == Aggregate::Count;
         let cell = Some((0, if is_count { count.into() } else { sum }));

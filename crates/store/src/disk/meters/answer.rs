@@ -24,8 +24,8 @@ use crate::disk::run::row_merge::{RowBuffer, RowMerge};
 use crate::disk::run::section::{Section, past, shape_count, tenant_of};
 use crate::{CommittedState, StoreError};
 use headcount_model::{
-    BY_ID_BYTES_MAX, Decimal, ErasedTenants, Horizon, ItemHash, METER_NAMES_MAX, MeterPage,
-    MeterQuestion, Metered, PageEnd, PageOf, TenantName, TenantSpan, Versions, names_in,
+    BY_ID_BYTES_MAX, Decimal, ErasedTenants, Horizon, ItemHash, METER_NAMES_MAX, MeterAnswer,
+    MeterPage, MeterPageQuery, MeterQuestion, PageEnd, TenantName, TenantSpan, Versions, names_in,
 };
 
 /// The most ids or filter values, and the most rows, of a [quick](Begun::finish_quickly) answer.
@@ -66,11 +66,11 @@ impl Begun {
     }
 
     /// The answer if there is nothing to read.
-    pub(crate) fn blank(&self) -> Metered {
-        Metered {
+    pub(crate) fn blank(&self) -> MeterAnswer {
+        MeterAnswer {
             ids: self.ids,
             horizon: self.horizon,
-            ..Metered::default()
+            ..MeterAnswer::default()
         }
     }
 
@@ -108,7 +108,7 @@ impl Begun {
 
     /// Completes the answer if that needs no disk and little time, as most reads of a spend do.
     /// Handing such a read to another thread would cost more than the read.
-    pub(crate) fn finish_quickly(&self, runs: &[Arc<Run>]) -> Option<Metered> {
+    pub(crate) fn finish_quickly(&self, runs: &[Arc<Run>]) -> Option<MeterAnswer> {
         if self.reads_nothing() {
             return Some(self.blank());
         }
@@ -126,7 +126,7 @@ impl Begun {
         let cells = aggregate::read(scanner, tenant, &plan, None, QUICK_LOOKUPS_MAX).ok()?;
         // Otherwise only the shapes on disk tell whether the tenant has the meter.
         let has_meter = asked.aggregate.value(&cells.buckets)? != Decimal::ZERO;
-        has_meter.then(|| Metered {
+        has_meter.then(|| MeterAnswer {
             page: MeterPage {
                 tenants: [(tenant.clone(), cells)].into(),
                 ..MeterPage::default()
@@ -140,7 +140,7 @@ impl Begun {
         &self,
         runs: &[Arc<Run>],
         gives_up: GivesUp<'_>,
-    ) -> Result<Option<Metered>, StoreError> {
+    ) -> Result<Option<MeterAnswer>, StoreError> {
         match self.read(runs, &Work::new(gives_up)) {
             Ok(found) => Ok(Some(found)),
             Err(Stop::GaveUp | Stop::Overflow) => Ok(None),
@@ -148,7 +148,7 @@ impl Begun {
         }
     }
 
-    fn read(&self, runs: &[Arc<Run>], work: &Work<'_>) -> Result<Metered, Stop> {
+    fn read(&self, runs: &[Arc<Run>], work: &Work<'_>) -> Result<MeterAnswer, Stop> {
         let mut found = self.blank();
         if self.reads_nothing() {
             return Ok(found);
@@ -185,7 +185,12 @@ impl Begun {
         Ok(found)
     }
 
-    fn page(&self, asked: &PageOf, runs: &[Arc<Run>], work: &Work<'_>) -> Result<MeterPage, Stop> {
+    fn page(
+        &self,
+        asked: &MeterPageQuery,
+        runs: &[Arc<Run>],
+        work: &Work<'_>,
+    ) -> Result<MeterPage, Stop> {
         let (tenants, query) = (self.tenants(asked, runs, work)?, Query::new(asked));
         let end = self.complete_to.clone().map(PageEnd::after);
         let source = source_query(asked);
@@ -223,7 +228,7 @@ impl Begun {
 
     /// Adds a record's expired meters to the answer, and returns its other versions. A coordinator
     /// of 0.6 would take a stub for a reading.
-    fn set_expired_aside(&self, hash: ItemHash, record: &Record, to: &mut Metered) -> Versions {
+    fn set_expired_aside(&self, hash: ItemHash, record: &Record, to: &mut MeterAnswer) -> Versions {
         let (versions, expired) = record.versions.split_expired(self.horizon);
         to.expired
             .extend((!expired.is_empty()).then_some((hash, expired)));
@@ -242,7 +247,7 @@ impl Begun {
         spans: &[TenantSpan],
         runs: &[Arc<Run>],
         work: &Work<'_>,
-        to: &mut Metered,
+        to: &mut MeterAnswer,
     ) -> Result<(), Stop> {
         let memory = self.shape_rows(None);
         let (mut shapes, mut count) = (RowMerge::sparse(runs, &memory), 0);
@@ -270,7 +275,7 @@ impl Begun {
     /// The tenants of a page, and the next one if there is any.
     fn tenants(
         &self,
-        asked: &PageOf,
+        asked: &MeterPageQuery,
         runs: &[Arc<Run>],
         work: &Work<'_>,
     ) -> Result<Vec<Listed>, Stop> {
@@ -306,7 +311,7 @@ impl Begun {
 }
 
 /// Whether a query asks for one total, or for a few named groups that fit into its page.
-fn is_few_totals(asked: &PageOf) -> bool {
+fn is_few_totals(asked: &MeterPageQuery) -> bool {
     let values_max = QUICK_LOOKUPS_MAX.min(asked.limits().1);
     let allowed = asked.filter.values().next();
     let is_few = allowed.map_or(asked.by.is_empty(), |values| values.len() <= values_max);
@@ -342,7 +347,7 @@ fn next_tenant(shapes: &RowMerge<'_>) -> Result<Option<TenantName>, StoreError> 
 
 /// Adds the meter and dimension names from a shape's key, given without its tenant prefix. Returns
 /// how many names were new.
-fn add_shape(key: &[u8], to: &mut Metered) -> Option<usize> {
+fn add_shape(key: &[u8], to: &mut MeterAnswer) -> Option<usize> {
     let (meter, names) = str::from_utf8(key)
         .ok()?
         .split_once(char::from(SEPARATOR))?;

@@ -6,7 +6,7 @@
 
 use hashbrown::HashMap;
 
-use headcount_model::{Aggregate, Cell, GroupKey, PageOf};
+use headcount_model::{Aggregate, Cell, GroupKey, MeterPageQuery};
 
 /// The contribution of some lines of one group to one bucket.
 #[derive(Clone)]
@@ -20,7 +20,7 @@ pub(super) struct Addend {
 impl Addend {
     #[inline]
     fn add_to(&self, cells: &mut [Cell], aggregate: Aggregate) {
-        cells[self.bucket] = aggregate.of_both(cells[self.bucket], self.cell);
+        cells[self.bucket] = aggregate.merge(cells[self.bucket], self.cell);
     }
 }
 
@@ -45,7 +45,7 @@ pub(super) struct Groups {
 
 impl Groups {
     /// Keeps the first `groups_max` groups whose keys are greater than `after`.
-    pub(super) fn new(asked: &PageOf, after: Option<&GroupKey>, groups_max: usize) -> Self {
+    pub(super) fn new(asked: &MeterPageQuery, after: Option<&GroupKey>, groups_max: usize) -> Self {
         Self {
             aggregate: asked.aggregate,
             buckets: vec![None; asked.period.buckets()],
@@ -127,7 +127,7 @@ impl Groups {
         for (key, group) in &mut groups {
             if let Some(Group { count, cells }) = self.groups.remove(key) {
                 group.count = group.count.wrapping_add(count);
-                group.cells[0] = self.aggregate.of_both(group.cells[0], cells[0]);
+                group.cells[0] = self.aggregate.merge(group.cells[0], cells[0]);
             }
         }
         groups.extend(self.groups.drain());

@@ -11,7 +11,7 @@ use super::scanner::Scanner;
 use super::work::Stop;
 use super::{aggregate, distinct};
 use crate::util::threads::on_threads;
-use headcount_model::{DISTINCT_PAIRS_MAX, Fit, MeterPage, PageEnd, PageOf, TenantName};
+use headcount_model::{DISTINCT_PAIRS_MAX, Fit, MeterPage, MeterPageQuery, PageEnd, TenantName};
 
 /// The most threads of one page. Each may hold a page's worth of groups.
 pub(crate) const THREADS_MAX: usize = 2;
@@ -46,7 +46,7 @@ struct Progress {
 
 impl Progress {
     /// The next tenant's index, and the most groups and members that it may have.
-    fn claim(&mut self, asked: &PageOf, tenants: usize) -> Option<(usize, usize, usize)> {
+    fn claim(&mut self, asked: &MeterPageQuery, tenants: usize) -> Option<(usize, usize, usize)> {
         let (tenants_max, groups_max) = asked.limits();
         let has_room = self.cut.is_empty() && self.groups < groups_max;
         (has_room && !self.has_stopped && self.claimed < tenants.min(tenants_max)).then_some(())?;
@@ -98,7 +98,7 @@ fn read_claimed(
 
 /// Reads as many of `tenants` as fit. `end` is where the page ends if all of them do.
 pub(super) fn read<'r>(
-    asked: &PageOf,
+    asked: &MeterPageQuery,
     (tenants, end): (&[Listed], Option<PageEnd>),
     threads: usize,
     readers: impl Fn() -> (Scanner<'r>, Option<Planner<'r>>) + Sync,

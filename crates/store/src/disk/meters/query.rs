@@ -9,7 +9,7 @@ use hashbrown::HashMap;
 
 use crate::disk::chunk::projection::{Projection, Wanted};
 use crate::disk::chunk::summary::{Detail, Field};
-use headcount_model::{Aggregate, PageOf};
+use headcount_model::{Aggregate, MeterPageQuery};
 
 /// A selected row of a projection.
 #[derive(Clone, Copy)]
@@ -20,7 +20,7 @@ pub(super) struct Row {
 
 /// See the module documentation. Columns are indexes of [`Wanted::names`].
 pub(super) struct Query<'q> {
-    pub(super) asked: &'q PageOf,
+    pub(super) asked: &'q MeterPageQuery,
     pub(super) wanted: Wanted<'q>,
     pub(super) times_ms: Range<u64>,
     /// The column whose distinct values are counted.
@@ -30,7 +30,7 @@ pub(super) struct Query<'q> {
 }
 
 impl<'q> Query<'q> {
-    pub(super) fn new(asked: &'q PageOf) -> Self {
+    pub(super) fn new(asked: &'q MeterPageQuery) -> Self {
         let (boundaries_ms, mut names) = (asked.boundaries_ms(), Vec::new());
         let mut column = |name: &'q String| {
             names

@@ -20,7 +20,9 @@ use crate::disk::rollup::builder::Builder;
 use crate::disk::rollup::cache::{Key, Known, RollupCache, Source};
 use crate::disk::rollup::{KeyKind, Rollup, Totals};
 use crate::disk::run::Run;
-use headcount_model::{Aggregate, ItemHash, PageOf, QUARTER_SECONDS, TenantName, TenantSpan};
+use headcount_model::{
+    Aggregate, ItemHash, MeterPageQuery, QUARTER_SECONDS, TenantName, TenantSpan,
+};
 
 /// A page of many tenants scans fewer blocks about as fast as it finds a rollup. Tests have small
 /// runs.
@@ -33,12 +35,12 @@ const LARGE_PAGE_GROUPS: usize = 5_000;
 /// line is rolled up only a few times. Tests have small memtables.
 const SPANS: [usize; 3] = if cfg!(test) { [4, 2, 1] } else { [256, 32, 4] };
 
-fn is_of_one_tenant(asked: &PageOf) -> bool {
+fn is_of_one_tenant(asked: &MeterPageQuery) -> bool {
     matches!(asked.tenants[..], [TenantSpan::One(_)])
 }
 
 /// The query whose lines make the rollups for `asked`; `None` if rollups cannot answer `asked`.
-pub(super) fn source_query(asked: &PageOf) -> Option<PageOf> {
+pub(super) fn source_query(asked: &MeterPageQuery) -> Option<MeterPageQuery> {
     let mut names = asked.by.iter().chain(asked.filter.keys());
     let (aggregate, name) = match (asked.aggregate, &asked.distinct, names.next()) {
         // An invoice run would fill the cache with totals that are read once.
@@ -48,7 +50,7 @@ pub(super) fn source_query(asked: &PageOf) -> Option<PageOf> {
         _ => return None,
     };
     let has_one_name = asked.by.len() <= 1 && names.all(|other| Some(other) == name);
-    (has_one_name && asked.period.buckets() == 1).then(|| PageOf {
+    (has_one_name && asked.period.buckets() == 1).then(|| MeterPageQuery {
         tenants: Vec::new(),
         meter: asked.meter.clone(),
         aggregate,
@@ -81,7 +83,7 @@ fn spans(full: usize) -> impl Iterator<Item = Range<usize>> {
 
 /// The keys of a tenant's rollups in `runs` and `memory`. `source` is the [`source_query`].
 fn keys<'k>(
-    (source, period): (&'k PageOf, &Range<u64>),
+    (source, period): (&'k MeterPageQuery, &Range<u64>),
     tenant: &'k TenantName,
     runs: impl Iterator<Item = &'k Arc<Run>>,
     memory: &'k [Excerpt],
@@ -158,7 +160,7 @@ pub(super) struct Planner<'r> {
 
 impl<'r> Planner<'r> {
     pub(super) fn new(
-        asked: &PageOf,
+        asked: &MeterPageQuery,
         cache: &'r RollupCache,
         runs: &'r [Arc<Run>],
         source: Scanner<'r>,

@@ -8,7 +8,7 @@ use std::time::Instant;
 use super::compaction::{has_space, merge, next_job, remove_unused};
 use super::{flush, purge};
 use crate::StoreError;
-use crate::disk::engine::shared::meters::timed;
+use crate::disk::engine::shared::metrics::timed;
 use crate::disk::engine::shared::{Shared, State, Stop};
 use crate::disk::run::filters;
 
@@ -69,7 +69,7 @@ fn run(shared: &Shared, job: Job) -> Option<Instant> {
         purge::step(shared);
         return None;
     };
-    let merged = timed(&shared.meters.compactions, || {
+    let merged = timed(&shared.metrics.compactions, || {
         merge(shared, job, &mut Vec::new())
     });
     match merged {

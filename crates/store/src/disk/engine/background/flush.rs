@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use crate::disk::engine::shared::meters::timed;
+use crate::disk::engine::shared::metrics::timed;
 use crate::disk::engine::shared::{Flush, Shared, State, Stop};
 use crate::disk::files::journal;
 use crate::disk::files::manifest::RunEntry;
@@ -147,7 +147,7 @@ fn check_for_space(shared: &Shared, pauses: &mut u32) -> Result<(), StoreError> 
 }
 
 fn run(shared: &Shared, flush: &Flush) -> Result<(), StoreError> {
-    timed(&shared.meters.flushes, || {
+    timed(&shared.metrics.flushes, || {
         shared.replace_checkpoint(|run, checkpoint| write(shared, flush, run, checkpoint))
     })?;
     for segment in flush.first_segment..flush.next_segment {

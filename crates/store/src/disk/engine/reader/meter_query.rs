@@ -11,7 +11,7 @@ use crate::disk::meters::answer::Begun;
 use crate::disk::meters::page::THREADS_MAX;
 use crate::usage::{MayContinue, Scan};
 use crate::util::threads::PROCESSORS;
-use headcount_model::Metered;
+use headcount_model::MeterAnswer;
 
 /// The most rows that a query reads without queuing as a long scan: up to a quarter of a second.
 /// Tests reach both paths.
@@ -24,7 +24,7 @@ impl Shared {
         mut begun: Begun,
         version: Arc<Version>,
         may_continue: &MayContinue,
-    ) -> Result<Scan<Metered>, StoreError> {
+    ) -> Result<Scan<MeterAnswer>, StoreError> {
         // Another thread would make a simulation depend on its timing.
         let has_threads = self.background == Background::Threads;
         begun.threads = if has_threads {

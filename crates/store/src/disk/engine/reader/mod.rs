@@ -36,8 +36,8 @@ use crate::{
     StoreStats, StoredPosition, TenantCounts, TenantNumber,
 };
 use headcount_model::{
-    GroupName, Growth, Horizon, ItemHash, ItemHashes, KeptGeneration, Measure, MeterQuestion,
-    Metered, PartitionCounts, Partitioning, PurgeProgress, Shape, TenantItems, TenantName,
+    GroupName, Growth, Horizon, ItemHash, ItemHashes, KeptGeneration, Measure, MeterAnswer,
+    MeterQuestion, PartitionCounts, Partitioning, PurgeProgress, Shape, TenantItems, TenantName,
     TenantRange, Usage,
 };
 
@@ -204,7 +204,7 @@ impl StoreReader for DiskReader {
         &self,
         committed: &RwLockReadGuard<'_, CommittedState>,
         question: &MeterQuestion,
-    ) -> PendingRead<Scan<Metered>> {
+    ) -> PendingRead<Scan<MeterAnswer>> {
         self.meters_continuing(committed, question, Arc::new(|| false))
     }
 
@@ -213,7 +213,7 @@ impl StoreReader for DiskReader {
         committed: &RwLockReadGuard<'_, CommittedState>,
         question: &MeterQuestion,
         may_continue: MayContinue,
-    ) -> PendingRead<Scan<Metered>> {
+    ) -> PendingRead<Scan<MeterAnswer>> {
         let (shared, version) = (Arc::clone(&self.shared), self.shared.version());
         let mut begun = Begun::new(question.clone(), committed);
         if committed.reading_ids() == 0 {

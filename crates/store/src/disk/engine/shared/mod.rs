@@ -12,7 +12,7 @@ mod count_cache;
 pub(crate) mod disk_space;
 mod epoch_spill;
 pub(crate) mod last_reserve;
-pub(crate) mod meters;
+pub(crate) mod metrics;
 pub(crate) mod purge_state;
 pub(crate) mod recovered;
 mod version;
@@ -24,7 +24,7 @@ use std::time::Instant;
 use parking_lot::{Condvar, Mutex, MutexGuard, RwLock};
 
 use self::count_cache::CountCache;
-use self::meters::Meters;
+use self::metrics::Metrics;
 use self::purge_state::Purge;
 use self::recovered::Recovered;
 use crate::disk::DiskOptions;
@@ -131,7 +131,7 @@ pub(crate) struct Shared {
     /// The content of the file `GENERATION`.
     pub(crate) generation: Mutex<Option<KeptGeneration>>,
     pub(crate) growth: Mutex<GrowthSample>,
-    pub(crate) meters: Meters,
+    pub(crate) metrics: Metrics,
     next_number: AtomicU64,
     state: Mutex<State>,
     changed: Condvar,
@@ -198,7 +198,7 @@ impl Shared {
             manifest: Mutex::new(manifest),
             generation: Mutex::new(generation::read(&*files)?),
             growth: Mutex::new(GrowthSample::new(Instant::now())),
-            meters: Meters::new(),
+            metrics: Metrics::new(),
             files,
             state: Mutex::new(State {
                 flush: recovered.flush.map(Arc::new),
@@ -400,7 +400,7 @@ impl Shared {
         }
         drop(state);
         if is_due {
-            self.meters.stalls.record(begun.elapsed());
+            self.metrics.stalls.record(begun.elapsed());
         }
         self.check()?;
         self.check_dir()

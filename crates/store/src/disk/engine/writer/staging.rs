@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use super::DiskStore;
-use crate::disk::engine::shared::meters::timed;
+use crate::disk::engine::shared::metrics::timed;
 use crate::disk::memtable::Memtable;
 use crate::disk::run::lookup::AskedTenant;
 use crate::state::tenants::Tenants;
@@ -74,7 +74,7 @@ impl DiskStore {
         }
         let newest_first = version.runs.iter().rev().map(|run| &**run);
         let lookups = &mut self.lookups;
-        timed(&self.shared.meters.lookups, || {
+        timed(&self.shared.metrics.lookups, || {
             lookups.remove_known(tenants, keys, newest_first)
         })
     }

@@ -23,8 +23,8 @@ use crate::disk::tests::salvage::salvage;
 use crate::fs::vfs::Files;
 use crate::memory::MemoryStore;
 use headcount_model::{
-    Aggregate, Decimal, Digest, DistinctOf, Entry, EntryHasher, Horizon, ListOf, MeterQuestion,
-    Metered, Order, PageOf, Period, TenantSpan, Version,
+    Aggregate, Decimal, Digest, DistinctOf, Entry, EntryHasher, Horizon, ListOf, MeterAnswer,
+    MeterPageQuery, MeterQuestion, Order, Period, TenantSpan, Version,
 };
 
 const QUARTER_MS: u64 = 900_000;
@@ -192,7 +192,7 @@ impl Known {
         first.collect()
     }
 
-    fn table(&self, asked: &PageOf) -> Table {
+    fn table(&self, asked: &MeterPageQuery) -> Table {
         let mut all = BTreeMap::<_, [Vec<(&Reading, i64, Digest)>; 3]>::new();
         for (at, id, reading, value) in self.counting(&asked.meter) {
             let text = |name| dimension(reading, name);
@@ -331,7 +331,7 @@ impl Known {
     }
 
     /// The second read builds or uses the rollups that the first read lacked.
-    fn check_twice(&self, stores: &[impl StoreReader], asked: &PageOf) {
+    fn check_twice(&self, stores: &[impl StoreReader], asked: &MeterPageQuery) {
         let counting = self.counting(&asked.meter).into_iter();
         let unexpired = counting.filter(|(_, _, reading, _)| reading.time_ms >= self.horizon.ms());
         let tenants = BTreeSet::from_iter(unexpired.map(|(at, ..)| tenant(at)));
@@ -357,19 +357,19 @@ impl Known {
     /// commits, compactions and purges.
     fn check_rollups(&self, stores: &[impl StoreReader], turn: usize) {
         let [from, _, to] = self.boundaries_ms(turn / 4);
-        let grouped = PageOf {
+        let grouped = MeterPageQuery {
             meter: ["a", "a", "ab"][turn % 3].to_owned(),
             aggregate: [Aggregate::Sum, Aggregate::Count][turn % 2],
             by: vec![["d", "d", "e"][turn / 2 % 3].to_owned()],
             limits: (9, 2 * self.page_min()),
             ..total_between(from, to)
         };
-        let filtered = PageOf {
+        let filtered = MeterPageQuery {
             by: grouped.by[..turn / 3 % 2].to_vec(),
             filter: filter(1 + turn / 2 % 2),
             ..grouped.clone()
         };
-        let distinct = PageOf {
+        let distinct = MeterPageQuery {
             aggregate: Aggregate::Distinct,
             distinct: Some(DistinctOf {
                 name: grouped.by[0].clone(),
@@ -378,11 +378,11 @@ impl Known {
             by: Vec::new(),
             ..grouped.clone()
         };
-        let of_one = |asked: &PageOf| PageOf {
+        let of_one = |asked: &MeterPageQuery| MeterPageQuery {
             tenants: vec![TenantSpan::One(tenant(1 + turn % 2))],
             ..asked.clone()
         };
-        let total = PageOf {
+        let total = MeterPageQuery {
             by: Vec::new(),
             ..of_one(&grouped)
         };
@@ -401,7 +401,7 @@ impl Known {
         let names = |text: &str| Vec::from_iter(text.split_terminator(',').map(str::to_owned));
         for (at, aggregate) in (turn..).zip(Aggregate::ALL) {
             let boundaries = self.boundaries_ms(at + turn / 4);
-            let asked = PageOf {
+            let asked = MeterPageQuery {
                 tenants: vec![
                     TenantSpan::One(tenant(0)),
                     TenantSpan::Prefix("a".to_owned()),
@@ -502,8 +502,8 @@ impl Known {
 }
 
 /// The sum of the meter `a` of all tenants, in one bucket.
-fn total_between(from_ms: u64, to_ms: u64) -> PageOf {
-    PageOf {
+fn total_between(from_ms: u64, to_ms: u64) -> MeterPageQuery {
+    MeterPageQuery {
         tenants: vec![TenantSpan::Prefix(String::new())],
         meter: "a".to_owned(),
         aggregate: Aggregate::Sum,
@@ -518,8 +518,8 @@ fn total_between(from_ms: u64, to_ms: u64) -> PageOf {
 }
 
 /// The sum of the answers of some partitions.
-fn ask(stores: &[impl StoreReader], question: &MeterQuestion) -> Metered {
-    let mut sum = Metered::default();
+fn ask(stores: &[impl StoreReader], question: &MeterQuestion) -> MeterAnswer {
+    let mut sum = MeterAnswer::default();
     for store in stores {
         let begun = store.meters(&store.committed(), question);
         sum.add(
@@ -530,7 +530,7 @@ fn ask(stores: &[impl StoreReader], question: &MeterQuestion) -> Metered {
     sum
 }
 
-fn pages(stores: &[impl StoreReader], mut asked: PageOf) -> Table {
+fn pages(stores: &[impl StoreReader], mut asked: MeterPageQuery) -> Table {
     let mut table = Table::new();
     loop {
         let mut page = ask(stores, &asked.clone().into()).page;
@@ -932,7 +932,7 @@ fn a_rollup_is_built_by_the_second_read_serves_later_ends_and_goes_with_its_run(
     store.rest();
     // The run also has lines after these ends.
     for (later_ms, built) in [(0, 0), (1, 1), (400_000, 1), (400_001, 1)] {
-        let asked = PageOf {
+        let asked = MeterPageQuery {
             filter: filter(2),
             ..total_between(0, 3 * QUARTER_MS + later_ms)
         };
@@ -957,7 +957,7 @@ fn a_repeated_total_needs_no_disk_while_posts_fill_the_memtable() {
         let ids = 400 + 200 * round..800 + 200 * round;
         known.commit(&mut store, &many(1, ids, 1 + u64::from(round)));
         for filter in [Default::default(), filter(2)] {
-            let asked = PageOf {
+            let asked = MeterPageQuery {
                 tenants: vec![TenantSpan::One(tenant(1))],
                 filter,
                 limits: (1, 9),
@@ -980,7 +980,7 @@ fn a_repeated_total_needs_no_disk_while_posts_fill_the_memtable() {
 fn a_long_read_starts_again_only_if_it_may_not_continue() {
     let mut store = open(&SimFiles::new());
     Known::default().commit(&mut store, &[(1, 0..6_000, reading(0, &[("a", 7)]))]);
-    let question = MeterQuestion::from(PageOf {
+    let question = MeterQuestion::from(MeterPageQuery {
         aggregate: Aggregate::Latest,
         ..total_between(0, 2 * QUARTER_MS)
     });
@@ -1005,7 +1005,7 @@ fn corrections_out_of_time_order_are_not_read_again_for_each_window() {
     for revision in 0..2 {
         known.commit(&mut store, &many(1, 0..2_048, revision));
     }
-    let asked = PageOf {
+    let asked = MeterPageQuery {
         aggregate: Aggregate::Max,
         ..total_between(0, 9 * QUARTER_MS)
     };

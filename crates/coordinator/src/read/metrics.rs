@@ -10,12 +10,12 @@ use crate::Consistency;
 use headcount_telemetry as telemetry;
 
 /// Handles of the metrics.
-pub(crate) struct Meters {
+pub(crate) struct Metrics {
     /// Indexed by consistency, then by whether the read was exact.
     reads: [[Counter; 2]; 3],
 }
 
-impl Meters {
+impl Metrics {
     pub(crate) fn new() -> Self {
         let reads = |consistency: Consistency| {
             ["false", "true"].map(|exact| {

@@ -9,7 +9,7 @@ use headcount_telemetry as telemetry;
 use metrics::Histogram;
 
 /// The handles; see the module.
-pub(crate) struct Meters {
+pub(crate) struct Metrics {
     /// Lookups of an insert's keys in the runs.
     pub(crate) lookups: Histogram,
     pub(crate) flushes: Histogram,
@@ -18,7 +18,7 @@ pub(crate) struct Meters {
     pub(crate) stalls: Histogram,
 }
 
-impl Meters {
+impl Metrics {
     pub(crate) fn new() -> Self {
         Self {
             lookups: metrics::histogram!(telemetry::STORE_LOOKUP_SECONDS),

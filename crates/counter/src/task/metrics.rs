@@ -13,7 +13,7 @@ use super::pending::Pending;
 use headcount_telemetry::{self as telemetry, GaugeShare};
 
 /// The handles; see the module.
-pub(crate) struct Meters {
+pub(crate) struct Metrics {
     commit_seconds: Histogram,
     delivery_wait_seconds: Histogram,
     /// When the last commit ended.
@@ -27,7 +27,7 @@ pub(crate) struct Meters {
     pub full: GaugeShare,
 }
 
-impl Meters {
+impl Metrics {
     pub(crate) fn new() -> Self {
         Self {
             commit_seconds: metrics::histogram!(telemetry::COMMIT_SECONDS),
