@@ -33,7 +33,7 @@ from ._types import (
     Usage,
 )
 
-__version__ = "0.6.0"
+__version__ = "0.7.0"
 __all__ = [
     "AsyncClient",
     "Bucket",

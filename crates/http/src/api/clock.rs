@@ -8,8 +8,8 @@ use jiff::Timestamp;
 use crate::error::Problem;
 use headcount_runtime::clock::now_ms;
 
-/// The first day of the month of this release, 2026-12-01, in milliseconds since the Unix epoch.
-const RELEASED_MS: u64 = 1_796_083_200_000;
+/// The first day of the month of this release, 2027-01-01, in milliseconds since the Unix epoch.
+const RELEASED_MS: u64 = 1_798_761_600_000;
 
 /// Fails if the clock shows a time before this release.
 pub(super) fn check() -> Result<(), Problem> {
