@@ -57,7 +57,7 @@ VARIANTS='copies::queues_deleted faults::a_broker_of_three faults::with_partitio
     partitions::any_counter_may_be_away partitions::counters_that_die_in_turn placement::a_change_is_postponed
     placement::a_counter_that_never_comes remaking::a_queue_that_works restore::a_counter_restored_from_an_old_copy
     leaderless::a_new_counter taking_back::a_move testkit::brokers::a_
-    ::with_shares_ shares::one_counter shares::the_broker'
+    ::with_partitions_ shares::one_counter shares::the_broker'
 
 # The clients in application servers and task queues, behind names with several addresses, and under cancellation.
 HOSTS='clients/tests/test_hosts.py clients/tests/test_addresses.py clients/tests/test_cancellation.py'

@@ -14,7 +14,7 @@ use crate::checker::{self, CERTAIN_MS, Consistency, Item, Ledger, Page, Read, Sh
 use crate::cluster::{Cluster, Setup};
 use crate::invariant_checker::Load;
 use crate::node::ApiResponse;
-use crate::process::Face;
+use crate::process::ProcessHandle;
 use crate::tcp_proxy::Forwarding;
 use crate::wait;
 
@@ -36,17 +36,17 @@ const LIMIT: Duration = Duration::from_secs(30);
 
 /// The clients of a test, with what they know.
 struct Clients {
-    faces: Vec<Face>,
+    coordinators: Vec<ProcessHandle>,
     http: Client,
     ledger: Mutex<Ledger>,
 }
 
 impl Clients {
     fn of(cluster: &Cluster) -> Self {
-        let faces = cluster.faces();
+        let coordinators = cluster.coordinators();
         Self {
-            ledger: Mutex::new(Ledger::new(faces.len())),
-            faces,
+            ledger: Mutex::new(Ledger::new(coordinators.len())),
+            coordinators,
             http: cluster.http.clone(),
         }
     }
@@ -60,10 +60,10 @@ fn item(tenant: &str, id: u64) -> Item {
 }
 
 /// Sends a read to a coordinator and returns the answer if it is exact.
-async fn ask(clients: &Clients, face: usize, what: &What, timeout_ms: u64) -> Option<Shown> {
-    let (life, url) = clients.faces[face].life().expect("it runs");
+async fn ask(clients: &Clients, coordinator: usize, what: &What, timeout_ms: u64) -> Option<Shown> {
+    let (life, url) = clients.coordinators[coordinator].life().expect("it runs");
     let read = Read {
-        face,
+        coordinator,
         life,
         what: what.clone(),
         consistency: Consistency::Session,
@@ -75,11 +75,13 @@ async fn ask(clients: &Clients, face: usize, what: &What, timeout_ms: u64) -> Op
 }
 
 /// Posts an item until it is acknowledged.
-async fn post(clients: &Clients, face: usize, item: &Item) {
+async fn post(clients: &Clients, coordinator: usize, item: &Item) {
     clients.ledger.lock().attempt(item);
     let body = json!({"id": item.id, "tenant": item.tenant});
     let token = wait::until("an acknowledged post", async || {
-        let url = clients.faces[face].url().ok_or("no address")?;
+        let url = clients.coordinators[coordinator]
+            .url()
+            .ok_or("no address")?;
         let sent = clients.http.post(format!("{url}/items")).json(&body);
         let answer = ApiResponse::try_of(sent).await.map_err(|_| "no answer")?;
         let token = answer.json["token"].as_str().map(str::to_owned);
@@ -89,7 +91,7 @@ async fn post(clients: &Clients, face: usize, item: &Item) {
     clients
         .ledger
         .lock()
-        .acknowledge(face, std::slice::from_ref(item), &token);
+        .acknowledge(coordinator, std::slice::from_ref(item), &token);
 }
 
 /// An item is committed while it is read: one counter shows it as counted, and the next read goes
@@ -108,20 +110,20 @@ async fn an_item_that_was_shown_while_it_was_committed_stays_shown() {
         c2.links.first().flow(Forwarding::Pass, Forwarding::Stall);
         c2.process.pause();
         // From now on, reads go to c1 first.
-        for face in 1..=READERS {
-            ask(&clients, face, &what, CERTAIN_MS).await;
+        for coordinator in 1..=READERS {
+            ask(&clients, coordinator, &what, CERTAIN_MS).await;
         }
         let until = Instant::now() + wait::TEST_TIMEOUT;
-        let looks = (1..=READERS).map(async |face| {
+        let looks = (1..=READERS).map(async |coordinator| {
             // Without a pause, because a read must coincide with the commit.
-            while ask(&clients, face, &what, CERTAIN_MS).await != Some(COUNTED) {
+            while ask(&clients, coordinator, &what, CERTAIN_MS).await != Some(COUNTED) {
                 assert!(Instant::now() < until, "{what:?} is not shown");
             }
         });
         tokio::join!(join_all(looks), post(&clients, 0, &item));
         cluster.counter("c1").process.pause();
         cluster.counter("c2").process.resume();
-        let again = (1..=READERS).map(|face| ask(&clients, face, &what, LOOK_MS));
+        let again = (1..=READERS).map(|coordinator| ask(&clients, coordinator, &what, LOOK_MS));
         join_all(again).await;
         cluster.counter("c1").process.resume();
         cluster.counter("c2").links.up();

@@ -105,7 +105,7 @@ impl Victim {
 
     /// Gives every task some work. Its outcome does not matter.
     async fn provoke(&self, http: &Client) {
-        let Some(url) = self.process.face().url() else {
+        let Some(url) = self.process.handle().url() else {
             return;
         };
         if self.task == Task::Signals {

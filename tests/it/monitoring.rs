@@ -7,7 +7,7 @@ use tempfile::TempDir;
 
 use crate::api::meters::{post, reading};
 use crate::node::{Node, items, run};
-use crate::storage::backup::tells;
+use crate::storage::backup::assert_output;
 use headcount_testkit::wait;
 
 /// Posts 31 readings and 7 items. Tenant `a` has only readings, `b` has both, `c` only items.
@@ -81,7 +81,7 @@ async fn the_tools_count_each_tenant_once_whether_it_has_items_or_readings() {
     fill(&node).await;
     let summary = "7 items and 31 readings of 3 tenants";
     let back_up = format!("backup --to backup --url {}", node.url());
-    tells(dir.path(), &back_up, 0, summary);
+    assert_output(dir.path(), &back_up, 0, summary);
     node.kill();
     for (line, said) in [
         ("verify --data-dir data", "3 tenants, 7 items"),
@@ -89,6 +89,6 @@ async fn the_tools_count_each_tenant_once_whether_it_has_items_or_readings() {
         ("restore --from data --data-dir copied", summary),
         ("salvage --data-dir data --to salvaged", summary),
     ] {
-        tells(dir.path(), line, 0, said);
+        assert_output(dir.path(), line, 0, said);
     }
 }

@@ -20,29 +20,29 @@ pub(super) struct Known {
 }
 
 impl Known {
-    pub(crate) fn acknowledge(&mut self, face: usize) {
+    pub(crate) fn acknowledge(&mut self, coordinator: usize) {
         self.acknowledged = true;
-        self.acknowledged_by |= 1 << face;
+        self.acknowledged_by |= 1 << coordinator;
     }
 
-    pub(crate) fn show(&mut self, face: usize) {
-        self.shown_by |= 1 << face;
+    pub(crate) fn show(&mut self, coordinator: usize) {
+        self.shown_by |= 1 << coordinator;
     }
 
     /// A new incarnation of the coordinator has shown nothing, and knows all that is acknowledged.
-    pub(crate) fn restart(&mut self, face: usize) {
-        self.shown_by &= !(1 << face);
-        self.acknowledged_by |= u32::from(self.acknowledged) << face;
+    pub(crate) fn restart(&mut self, coordinator: usize) {
+        self.shown_by &= !(1 << coordinator);
+        self.acknowledged_by |= u32::from(self.acknowledged) << coordinator;
     }
 
     /// Whether every exact session answer of the coordinator must count it.
-    pub(crate) fn is_certain(self, face: usize) -> bool {
-        (self.acknowledged_by | self.shown_by) & (1 << face) != 0
+    pub(crate) fn is_certain(self, coordinator: usize) -> bool {
+        (self.acknowledged_by | self.shown_by) & (1 << coordinator) != 0
     }
 
     /// Whether every exact answer to a strong read of the coordinator must count it.
-    pub(crate) fn is_certain_strongly(self, face: usize) -> bool {
-        self.acknowledged || self.is_certain(face)
+    pub(crate) fn is_certain_strongly(self, coordinator: usize) -> bool {
+        self.acknowledged || self.is_certain(coordinator)
     }
 }
 
@@ -72,14 +72,14 @@ pub(super) struct Book {
 }
 
 impl Book {
-    pub(crate) fn new(faces: usize) -> Self {
-        assert!(faces <= 32, "a bit for each");
+    pub(crate) fn new(coordinators: usize) -> Self {
+        assert!(coordinators <= 32, "a bit for each");
         Self {
             ids: HashMap::new(),
             order: Vec::new(),
             possible: 0,
             acknowledged: 0,
-            sights: vec![Sight::default(); faces],
+            sights: vec![Sight::default(); coordinators],
             sightings: Sightings::default(),
         }
     }
@@ -130,15 +130,15 @@ impl Book {
     }
 
     /// A coordinator starts: its exact answers include everything that was acknowledged before.
-    pub(crate) fn start(&mut self, face: usize, life: u64) {
+    pub(crate) fn start(&mut self, coordinator: usize, life: u64) {
         let acknowledged = self.ids.values_mut().filter(|known| known.acknowledged);
-        acknowledged.for_each(|known| known.acknowledged_by |= 1 << face);
-        self.sightings.start(face);
-        self.enter(face, life);
+        acknowledged.for_each(|known| known.acknowledged_by |= 1 << coordinator);
+        self.sightings.start(coordinator);
+        self.enter(coordinator, life);
     }
 
-    pub(crate) fn acknowledge(&mut self, face: usize, id: &str) {
-        self.learn(id, |known| known.acknowledge(face));
+    pub(crate) fn acknowledge(&mut self, coordinator: usize, id: &str) {
+        self.learn(id, |known| known.acknowledge(coordinator));
     }
 
     fn learn(&mut self, id: &str, learn: impl FnOnce(&mut Known)) {
@@ -149,10 +149,11 @@ impl Book {
         self.acknowledged += u64::from(after.acknowledged && !before.acknowledged);
         self.possible += u64::from(after.open > 0 && before.open == 0);
         self.possible -= u64::from(after.open == 0 && before.open > 0);
-        for (face, sight) in self.sights.iter_mut().enumerate() {
-            let gained = after.is_certain(face) && !before.is_certain(face);
+        for (coordinator, sight) in self.sights.iter_mut().enumerate() {
+            let gained = after.is_certain(coordinator) && !before.is_certain(coordinator);
             sight.certain += u64::from(gained);
-            let gained = after.is_certain_strongly(face) && !before.is_certain_strongly(face);
+            let gained =
+                after.is_certain_strongly(coordinator) && !before.is_certain_strongly(coordinator);
             sight.certain_strongly += u64::from(gained);
         }
     }
@@ -160,8 +161,8 @@ impl Book {
     /// A new incarnation of a coordinator has shown nothing yet. It must still count what an
     /// earlier one acknowledged: its first exact answer includes everything that any coordinator
     /// had acknowledged when it started.
-    pub(crate) fn enter(&mut self, face: usize, life: u64) {
-        if life <= self.sights[face].life {
+    pub(crate) fn enter(&mut self, coordinator: usize, life: u64) {
+        if life <= self.sights[coordinator].life {
             return;
         }
         let mut sight = Sight {
@@ -169,17 +170,17 @@ impl Book {
             ..Sight::default()
         };
         for known in self.ids.values_mut() {
-            known.shown_by &= !(1 << face);
-            sight.certain += u64::from(known.is_certain(face));
-            sight.certain_strongly += u64::from(known.is_certain_strongly(face));
+            known.shown_by &= !(1 << coordinator);
+            sight.certain += u64::from(known.is_certain(coordinator));
+            sight.certain_strongly += u64::from(known.is_certain_strongly(coordinator));
         }
-        self.sights[face] = sight;
+        self.sights[coordinator] = sight;
     }
 
     /// The least count that an exact answer may have. `token` has the distinct ids that the answer
     /// must also include.
     pub(crate) fn floor<'a>(&self, read: &Read, token: impl Iterator<Item = &'a str>) -> u64 {
-        let sight = &self.sights[read.face];
+        let sight = &self.sights[read.coordinator];
         if !self.demands(read) {
             return 0;
         }
@@ -192,9 +193,9 @@ impl Book {
         let beside = |id: &&str| {
             let known = self.ids[*id];
             if strong {
-                !known.is_certain_strongly(read.face)
+                !known.is_certain_strongly(read.coordinator)
             } else {
-                !known.is_certain(read.face)
+                !known.is_certain(read.coordinator)
             }
         };
         sight
@@ -208,8 +209,8 @@ impl Book {
             return false;
         };
         let certain = match read.consistency {
-            Consistency::Strong => known.is_certain_strongly(read.face),
-            _ => known.is_certain(read.face),
+            Consistency::Strong => known.is_certain_strongly(read.coordinator),
+            _ => known.is_certain(read.coordinator),
         };
         self.demands(read) && certain
     }
@@ -217,13 +218,13 @@ impl Book {
     /// Later events say nothing about an incarnation that has ended, so its answers need not
     /// include them.
     pub(crate) fn demands(&self, read: &Read) -> bool {
-        read.life == self.sights[read.face].life && read.consistency != Consistency::Eventual
+        read.life == self.sights[read.coordinator].life && read.consistency != Consistency::Eventual
     }
 
     /// Records the count that an exact answer has shown.
     pub(crate) fn note_count(&mut self, read: &Read, count: u64) {
         let attempted = self.attempted();
-        let sight = &mut self.sights[read.face];
+        let sight = &mut self.sights[read.coordinator];
         if read.life != sight.life {
             return;
         }
@@ -240,8 +241,8 @@ impl Book {
 
     /// Records that an exact answer has shown this item as counted.
     pub(crate) fn note_item(&mut self, read: &Read, id: &str) {
-        if read.life == self.sights[read.face].life {
-            self.learn(id, |known| known.show(read.face));
+        if read.life == self.sights[read.coordinator].life {
+            self.learn(id, |known| known.show(read.coordinator));
         }
     }
 }

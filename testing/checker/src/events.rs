@@ -57,16 +57,16 @@ impl Ledger {
     }
 
     /// A coordinator answered a post of these events with 200 and this token.
-    pub fn acknowledge_events(&mut self, face: usize, events: &[Dated], token: &str) {
+    pub fn acknowledge_events(&mut self, coordinator: usize, events: &[Dated], token: &str) {
         self.tell(Event::AcknowledgedEvents {
-            face,
+            coordinator,
             events: events.into(),
             token: token.into(),
         });
         for event in events {
             let book = self.book(&event.item.tenant);
-            book.acknowledge(face, &event.item.id);
-            book.sightings.acknowledge(face, event);
+            book.acknowledge(coordinator, &event.item.id);
+            book.sightings.acknowledge(coordinator, event);
         }
         let items = events.iter().map(|event| event.item.clone());
         self.keep_token(token, items.collect(), events.to_vec());
@@ -86,10 +86,10 @@ impl Ledger {
         }
     }
 
-    pub fn acknowledge_post(&mut self, face: usize, post: &Post, token: &str) {
+    pub fn acknowledge_post(&mut self, coordinator: usize, post: &Post, token: &str) {
         match post {
-            Post::Items(items) => self.acknowledge(face, items, token),
-            Post::Events(events) => self.acknowledge_events(face, events, token),
+            Post::Items(items) => self.acknowledge(coordinator, items, token),
+            Post::Events(events) => self.acknowledge_events(coordinator, events, token),
         }
     }
 

@@ -16,18 +16,21 @@ pub enum Event<'a> {
     Attempted(Cow<'a, Item>),
     Refused(Cow<'a, [Item]>),
     Started {
-        face: usize,
+        #[serde(alias = "face")]
+        coordinator: usize,
         life: u64,
     },
     Acknowledged {
-        face: usize,
+        #[serde(alias = "face")]
+        coordinator: usize,
         items: Cow<'a, [Item]>,
         token: Cow<'a, str>,
     },
     AttemptedEvent(Cow<'a, Dated>),
     RefusedEvents(Cow<'a, [Dated]>),
     AcknowledgedEvents {
-        face: usize,
+        #[serde(alias = "face")]
+        coordinator: usize,
         events: Cow<'a, [Dated]>,
         token: Cow<'a, str>,
     },
@@ -72,10 +75,10 @@ pub struct Replay {
 }
 
 impl Replay {
-    /// A replay for a system with `faces` coordinators.
-    pub fn new(faces: usize) -> Self {
+    /// A replay for a system with this number of coordinators.
+    pub fn new(coordinators: usize) -> Self {
         Self {
-            ledger: Ledger::new(faces),
+            ledger: Ledger::new(coordinators),
             begun: HashMap::new(),
         }
     }
@@ -90,17 +93,21 @@ impl Replay {
             Event::Attempted(item) => self.ledger.attempt(&item),
             Event::Refused(items) => self.ledger.refuse(&items),
             Event::Unavailable(_) => {}
-            Event::Started { face, life } => self.ledger.start(face, life),
-            Event::Acknowledged { face, items, token } => {
-                self.ledger.acknowledge(face, &items, &token);
+            Event::Started { coordinator, life } => self.ledger.start(coordinator, life),
+            Event::Acknowledged {
+                coordinator,
+                items,
+                token,
+            } => {
+                self.ledger.acknowledge(coordinator, &items, &token);
             }
             Event::AttemptedEvent(event) => self.ledger.attempt_event(&event),
             Event::RefusedEvents(events) => self.ledger.refuse_events(&events),
             Event::AcknowledgedEvents {
-                face,
+                coordinator,
                 events,
                 token,
-            } => self.ledger.acknowledge_events(face, &events, &token),
+            } => self.ledger.acknowledge_events(coordinator, &events, &token),
             Event::Begun { number, read } => {
                 let begun = self.ledger.begin(read.into_owned());
                 self.begun.insert(number, begun);

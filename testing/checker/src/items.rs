@@ -98,8 +98,8 @@ mod tests {
         let late = ledger.begin(read(ask("a")));
         assert_eq!(ledger.reads(ask("a"), COUNTED), Ok(true));
         assert_eq!(ledger.reads(ask("a"), UNCOUNTED), uncounted("a"));
-        for (face, life) in [(1, 1), (0, 2)] {
-            let elsewhere = read(ask("a")).at(face, life);
+        for (coordinator, life) in [(1, 1), (0, 2)] {
+            let elsewhere = read(ask("a")).at(coordinator, life);
             assert_eq!(ledger.reads_as(elsewhere, UNCOUNTED), Ok(false));
         }
         // An answer of the incarnation that has ended.

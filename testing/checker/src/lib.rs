@@ -129,11 +129,11 @@ pub struct Token {
     change: Option<Change>,
 }
 
-/// A read of one coordinator, the one at `face`, in one of its incarnations (`life`). What a
+/// A read of one coordinator, the one at `coordinator`, in one of its incarnations (`life`). What a
 /// coordinator has shown applies to one incarnation.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Read {
-    pub face: usize,
+    pub coordinator: usize,
     pub life: u64,
     pub what: What,
     pub consistency: Consistency,
@@ -184,7 +184,7 @@ pub struct Ledger {
     pub deletions: Deletions,
     pub readings: Readings,
     books: BTreeMap<String, Book>,
-    faces: usize,
+    coordinators: usize,
     tokens: VecDeque<Token>,
     /// The number of reads that have begun.
     reads: u64,
@@ -192,13 +192,13 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// A ledger for a system with `faces` coordinators.
-    pub fn new(faces: usize) -> Self {
+    /// A ledger for a system with this number of coordinators.
+    pub fn new(coordinators: usize) -> Self {
         Self {
             deletions: Deletions::default(),
             readings: Readings::default(),
             books: BTreeMap::new(),
-            faces,
+            coordinators,
             tokens: VecDeque::new(),
             reads: 0,
             listener: None,
@@ -207,7 +207,8 @@ impl Ledger {
 
     fn book(&mut self, tenant: &str) -> &mut Book {
         if !self.books.contains_key(tenant) {
-            self.books.insert(tenant.to_owned(), Book::new(self.faces));
+            self.books
+                .insert(tenant.to_owned(), Book::new(self.coordinators));
         }
         self.books.get_mut(tenant).expect("it was just added")
     }
@@ -228,23 +229,23 @@ impl Ledger {
 
     /// Call this when a coordinator starts, if that is known: its first exact answer comes after a
     /// strong read.
-    pub fn start(&mut self, face: usize, life: u64) {
-        self.tell(Event::Started { face, life });
-        self.deletions.start(face);
+    pub fn start(&mut self, coordinator: usize, life: u64) {
+        self.tell(Event::Started { coordinator, life });
+        self.deletions.start(coordinator);
         for book in self.books.values_mut() {
-            book.start(face, life);
+            book.start(coordinator, life);
         }
     }
 
     /// A coordinator answered a post with 200 and this token.
-    pub fn acknowledge(&mut self, face: usize, items: &[Item], token: &str) {
+    pub fn acknowledge(&mut self, coordinator: usize, items: &[Item], token: &str) {
         self.tell(Event::Acknowledged {
-            face,
+            coordinator,
             items: items.into(),
             token: token.into(),
         });
         for item in items {
-            self.book(&item.tenant).acknowledge(face, &item.id);
+            self.book(&item.tenant).acknowledge(coordinator, &item.id);
         }
         self.keep_token(token, items.iter().cloned().collect(), Vec::new());
     }
@@ -307,7 +308,7 @@ impl Ledger {
     /// Records the incarnation in which a coordinator is queried or has answered.
     fn enter(&mut self, read: &Read) {
         for book in self.books.values_mut() {
-            book.enter(read.face, read.life);
+            book.enter(read.coordinator, read.life);
         }
     }
 

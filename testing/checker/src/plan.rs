@@ -54,7 +54,7 @@ pub struct Habits {
 
 impl Habits {
     /// The next read of a coordinator.
-    pub fn plan(&self, dice: &mut Dice, ledger: &Ledger, face: usize, life: u64) -> Read {
+    pub fn plan(&self, dice: &mut Dice, ledger: &Ledger, coordinator: usize, life: u64) -> Read {
         let after = match dice.below(6) {
             0 if !ledger.tokens.is_empty() => {
                 let at = dice.below(ledger.tokens.len() as u64) as usize;
@@ -80,7 +80,7 @@ impl Habits {
             _ => What::Page(self.some_page(dice, ledger)),
         };
         Read {
-            face,
+            coordinator,
             life,
             what,
             consistency,
@@ -90,8 +90,14 @@ impl Habits {
     }
 
     /// The same for a read of usage.
-    pub fn plan_usage(&self, dice: &mut Dice, ledger: &Ledger, face: usize, life: u64) -> Read {
-        let read = self.plan(dice, ledger, face, life);
+    pub fn plan_usage(
+        &self,
+        dice: &mut Dice,
+        ledger: &Ledger,
+        coordinator: usize,
+        life: u64,
+    ) -> Read {
+        let read = self.plan(dice, ledger, coordinator, life);
         let of_token = read.after.as_ref().and_then(|token| token.events.first());
         let tenant = of_token.map(|event| event.item.tenant.clone());
         let step = dice.of(&[None, Some(Step::Quarter), Some(Step::Hour), Some(Step::Day)]);

@@ -23,11 +23,11 @@ pub fn event(id: &str, quarter: u32) -> Dated {
 
 impl Ledger {
     /// Posts events of the tenant `t` and returns the token.
-    pub fn posts_events(&mut self, face: usize, events: &[(&str, u32)]) -> Token {
+    pub fn posts_events(&mut self, coordinator: usize, events: &[(&str, u32)]) -> Token {
         let events = events.iter().map(|(id, quarter)| event(id, *quarter));
         let post = Post::Events(events.collect());
         self.attempt_post(&post);
-        self.acknowledge_post(face, &post, "a token");
+        self.acknowledge_post(coordinator, &post, "a token");
         self.tokens.back().expect("just kept").clone()
     }
 
@@ -38,10 +38,10 @@ impl Ledger {
     }
 
     /// Posts items and returns the token.
-    pub fn posts(&mut self, face: usize, tenant: &str, ids: &[&str]) -> Token {
+    pub fn posts(&mut self, coordinator: usize, tenant: &str, ids: &[&str]) -> Token {
         self.attempts(tenant, ids);
         let items: Vec<_> = ids.iter().map(|id| item(tenant, id)).collect();
-        self.acknowledge(face, &items, "a token");
+        self.acknowledge(coordinator, &items, "a token");
         self.tokens.back().expect("just kept").clone()
     }
 
@@ -69,7 +69,7 @@ pub fn inexact(shown: Shown) -> Answer {
 
 pub fn read(what: What) -> Read {
     Read {
-        face: 0,
+        coordinator: 0,
         life: 1,
         what,
         consistency: Consistency::Session,
@@ -79,8 +79,12 @@ pub fn read(what: What) -> Read {
 }
 
 impl Read {
-    pub fn at(self, face: usize, life: u64) -> Self {
-        Self { face, life, ..self }
+    pub fn at(self, coordinator: usize, life: u64) -> Self {
+        Self {
+            coordinator,
+            life,
+            ..self
+        }
     }
 
     pub fn consistency(self, consistency: Consistency) -> Self {

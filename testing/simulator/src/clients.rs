@@ -144,9 +144,9 @@ pub(crate) async fn write(cluster: Arc<SimCluster>, client: usize, plan: &Plan) 
         };
         // Most clients retry, also at another coordinator; some give up.
         for _ in 0..=dice.below(4) {
-            let face = dice.below(plan.coordinators as u64) as usize;
+            let coordinator = dice.below(plan.coordinators as u64) as usize;
             let sending = Sending::of(&items, &mut dice);
-            if post(&cluster, client, face, &items, sending).await || world.is_over() {
+            if post(&cluster, client, coordinator, &items, sending).await || world.is_over() {
                 break;
             }
             world.pause(PAUSE_MS).await;
@@ -158,12 +158,12 @@ pub(crate) async fn write(cluster: Arc<SimCluster>, client: usize, plan: &Plan) 
 async fn post(
     cluster: &SimCluster,
     client: usize,
-    face: usize,
+    coordinator: usize,
     items: &Post,
     sending: Sending,
 ) -> bool {
     let world = &cluster.world;
-    let Some(node) = cluster.coordinator(face) else {
+    let Some(node) = cluster.coordinator(coordinator) else {
         return false;
     };
     world.ledger.lock().attempt_post(items);
@@ -188,9 +188,12 @@ async fn post(
         Err(_) => "no answer in time".to_owned(),
         Ok(answer) => match accepted(world, &answer) {
             Ok(token) => {
-                world.ledger.lock().acknowledge_post(face, items, &token);
+                world
+                    .ledger
+                    .lock()
+                    .acknowledge_post(coordinator, items, &token);
                 world.tell(format_args!(
-                    "writer {client} at {face}: {named}: acknowledged"
+                    "writer {client} at {coordinator}: {named}: acknowledged"
                 ));
                 return true;
             }
@@ -202,7 +205,9 @@ async fn post(
             }
         },
     };
-    world.tell(format_args!("writer {client} at {face}: {named}: {answer}"));
+    world.tell(format_args!(
+        "writer {client} at {coordinator}: {named}: {answer}"
+    ));
     false
 }
 
@@ -230,18 +235,20 @@ pub(crate) async fn read(cluster: Arc<SimCluster>, client: usize, plan: &Plan) {
     let mut next = None;
     while !world.is_over() {
         world.pause(PAUSE_MS).await;
-        let face = dice.below(plan.coordinators as u64) as usize;
-        let Some(node) = cluster.coordinator(face) else {
+        let coordinator = dice.below(plan.coordinators as u64) as usize;
+        let Some(node) = cluster.coordinator(coordinator) else {
             next = None;
             continue;
         };
-        let planned = next.take().filter(|read: &Read| read.face == face);
+        let planned = next
+            .take()
+            .filter(|read: &Read| read.coordinator == coordinator);
         let planned = planned.unwrap_or_else(|| {
             let ledger = world.ledger.lock();
             if draws_events(plan, &mut dice) {
-                habits.plan_usage(&mut dice, &ledger, face, node.number)
+                habits.plan_usage(&mut dice, &ledger, coordinator, node.number)
             } else {
-                habits.plan(&mut dice, &ledger, face, node.number)
+                habits.plan(&mut dice, &ledger, coordinator, node.number)
             }
         });
         let read = Read {
@@ -267,11 +274,11 @@ pub(crate) async fn ask(
     if node.life.is_over() {
         return None;
     }
-    let (face, what) = (begun.read.face, &begun.read.what);
+    let (coordinator, what) = (begun.read.coordinator, &begun.read.what);
     let how = begun.read.consistency;
     let Ok((mut answer, flags)) = answer.inspect_err(|error| {
         world.tell(format_args!(
-            "reader {client} at {face}: {how:?} {what:?}: {error}"
+            "reader {client} at {coordinator}: {how:?} {what:?}: {error}"
         ));
     }) else {
         return None;
@@ -282,7 +289,7 @@ pub(crate) async fn ask(
     }
     let shown = format!("{:?} exact={}", answer.shown, answer.exact);
     world.tell(format_args!(
-        "reader {client} at {face}: {how:?} {what:?}: {shown}"
+        "reader {client} at {coordinator}: {how:?} {what:?}: {shown}"
     ));
     match judge(world, &begun, &answer, flags) {
         Ok(is_news) => checker::follow(dice, &begun.read, &answer, is_news),

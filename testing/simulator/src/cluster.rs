@@ -143,8 +143,8 @@ fn broker_host(number: usize) -> String {
     }
 }
 
-pub(crate) fn coordinator_name(face: usize) -> String {
-    format!("k{face}")
+pub(crate) fn coordinator_name(coordinator: usize) -> String {
+    format!("k{coordinator}")
 }
 
 impl SimCluster {
@@ -304,10 +304,10 @@ impl SimCluster {
     }
 
     /// What a new process of a coordinator is known by.
-    pub(crate) fn new_identity(&self, face: usize) -> Identity {
+    pub(crate) fn new_identity(&self, coordinator: usize) -> Identity {
         let life = self.world.random() as u64;
         Identity {
-            name: format!("{}-{life:x}", coordinator_name(face)),
+            name: format!("{}-{life:x}", coordinator_name(coordinator)),
             life,
             epoch: Epoch(self.world.random()),
             first_barriers: Epoch(self.world.random()),
@@ -315,16 +315,16 @@ impl SimCluster {
     }
 
     /// Starts a new incarnation of a coordinator, unless it runs.
-    pub(crate) fn start_coordinator(&self, face: usize) {
-        self.start_coordinator_as(face, self.new_identity(face));
+    pub(crate) fn start_coordinator(&self, coordinator: usize) {
+        self.start_coordinator_as(coordinator, self.new_identity(coordinator));
     }
 
     /// Starts a coordinator that others take for the owner of `identity`.
-    pub(crate) fn start_coordinator_as(&self, face: usize, identity: Identity) {
+    pub(crate) fn start_coordinator_as(&self, coordinator: usize, identity: Identity) {
         let (life, supervisor) = (Life::default(), Supervisor::default());
-        let name = coordinator_name(face);
+        let name = coordinator_name(coordinator);
         let mut coordinators = self.coordinators.lock();
-        let (number, running) = coordinators.entry(face).or_default();
+        let (number, running) = coordinators.entry(coordinator).or_default();
         if running.is_some() {
             return;
         }
@@ -338,7 +338,7 @@ impl SimCluster {
                 role: Role::Coordinator,
                 name: identity.name,
                 life: identity.life,
-                url: coordinator_url(face),
+                url: coordinator_url(coordinator),
                 ..self.announcement()
             },
             counters: parts[0].counters(),
@@ -352,7 +352,7 @@ impl SimCluster {
         let node = Arc::new(node);
         let following = follow_settings(Arc::clone(&node), parts, self.reloaded.subscribe(), amqp);
         supervisor.spawn(Task::Members, following);
-        let app = self.app(&node, face);
+        let app = self.app(&node, coordinator);
         *running = Some(RunningCoordinator {
             coordinator: node.coordinator.clone(),
             close_spends: app.close_spends().boxed().shared(),
@@ -363,7 +363,7 @@ impl SimCluster {
             supervisor,
             node,
         });
-        self.world.ledger.lock().start(face, *number);
+        self.world.ledger.lock().start(coordinator, *number);
         self.world.tell(format_args!("{name} starts"));
     }
 
@@ -382,15 +382,15 @@ impl SimCluster {
     }
 
     /// Ends a coordinator's process, or the power of its machine.
-    pub(crate) fn kill_coordinator(&self, face: usize, loses_power: bool) {
+    pub(crate) fn kill_coordinator(&self, coordinator: usize, loses_power: bool) {
         let mut coordinators = self.coordinators.lock();
         let running = coordinators
-            .get_mut(&face)
+            .get_mut(&coordinator)
             .and_then(|(_, running)| running.take());
         let Some(running) = running else {
             return;
         };
-        self.check(face, &running);
+        self.check(coordinator, &running);
         running.life.end();
         if loses_power {
             self.lose_power(&running.client);
@@ -400,21 +400,21 @@ impl SimCluster {
         running.supervisor.kill();
         running.coordinator.close();
         let how = if loses_power { "Power" } else { "Process" };
-        let name = coordinator_name(face);
+        let name = coordinator_name(coordinator);
         self.world.tell(format_args!("{name} ends: {how}"));
     }
 
-    pub(crate) fn coordinator(&self, face: usize) -> Option<RunningCoordinator> {
+    pub(crate) fn coordinator(&self, coordinator: usize) -> Option<RunningCoordinator> {
         let coordinators = self.coordinators.lock();
         coordinators
-            .get(&face)
+            .get(&coordinator)
             .and_then(|(_, running)| running.clone())
     }
 
     /// Reports a task that ended although its node lives.
-    fn check(&self, face: usize, running: &RunningCoordinator) {
+    fn check(&self, coordinator: usize, running: &RunningCoordinator) {
         if let Some(end) = running.supervisor.unasked() {
-            let name = coordinator_name(face);
+            let name = coordinator_name(coordinator);
             self.world.violated(format_args!("{name}: {end}"));
         }
     }
@@ -422,9 +422,9 @@ impl SimCluster {
     /// Checks all nodes that run for tasks that ended.
     pub(crate) fn check_tasks(&self) {
         self.check_counters();
-        for (&face, (_, running)) in &*self.coordinators.lock() {
+        for (&coordinator, (_, running)) in &*self.coordinators.lock() {
             if let Some(running) = running {
-                self.check(face, running);
+                self.check(coordinator, running);
             }
         }
     }

@@ -27,20 +27,20 @@ pub(crate) async fn work(cluster: &SimCluster, plan: &Plan) {
     let world = &cluster.world;
     while plan.has_expiry && !world.is_over() {
         world.pause(PAUSE_MS).await;
-        let face = world.below(plan.coordinators as u64) as usize;
+        let coordinator = world.below(plan.coordinators as u64) as usize;
         // Each horizon has its part of the run. Earlier ones are repeated, and must lower nothing.
         let due = world.elapsed().as_secs() * HORIZONS_S.len() as u64 / plan.work.as_secs();
         let number = due.saturating_sub(world.below(4) / 3) as usize;
         let done = match HORIZONS_S.get(number) {
-            Some(before_s) if world.below(3) > 0 => expire(cluster, face, *before_s).await,
-            _ => purge(cluster, face).await,
+            Some(before_s) if world.below(3) > 0 => expire(cluster, coordinator, *before_s).await,
+            _ => purge(cluster, coordinator).await,
         };
-        world.tell(format_args!("expiry at {face}: {done:?}"));
+        world.tell(format_args!("expiry at {coordinator}: {done:?}"));
     }
 }
 
-async fn post(cluster: &SimCluster, face: usize, path: &str) -> Result<(), String> {
-    let node = cluster.coordinator(face).ok_or("no coordinator")?;
+async fn post(cluster: &SimCluster, coordinator: usize, path: &str) -> Result<(), String> {
+    let node = cluster.coordinator(coordinator).ok_or("no coordinator")?;
     let answer = request(&node, path, Some(String::new())).await;
     let (status, json) = answer.ok_or("no answer")?;
     let outcome = format!("{path} gets {status} {json}");
@@ -52,19 +52,19 @@ async fn post(cluster: &SimCluster, face: usize, path: &str) -> Result<(), Strin
     Err(outcome)
 }
 
-async fn expire(cluster: &SimCluster, face: usize, before_s: u32) -> Result<(), String> {
+async fn expire(cluster: &SimCluster, coordinator: usize, before_s: u32) -> Result<(), String> {
     let (ledger, raise) = (&cluster.world.ledger, |known: &mut u32| {
         *known = before_s.max(*known)
     });
     raise(&mut ledger.lock().readings.horizons.attempted_s);
     let before = api::instant(before_s - ORIGIN_S);
-    post(cluster, face, &format!("/expire?before={before}")).await?;
+    post(cluster, coordinator, &format!("/expire?before={before}")).await?;
     raise(&mut ledger.lock().readings.horizons.acknowledged_s);
     Ok(())
 }
 
-async fn purge(cluster: &SimCluster, face: usize) -> Result<(), String> {
-    post(cluster, face, "/purge?readings=true").await
+async fn purge(cluster: &SimCluster, coordinator: usize) -> Result<(), String> {
+    post(cluster, coordinator, "/purge?readings=true").await
 }
 
 /// Raises the horizon to the last one, and purges every store.

@@ -166,7 +166,7 @@ impl Hardship {
 /// Lets the drawn hardships happen until the run is over, one after the other. Several callers let
 /// them happen at the same time.
 pub(crate) async fn befall(cluster: Arc<SimCluster>, plan: &Plan) {
-    let (world, faces, drawn) = (&cluster.world, plan.coordinators, &plan.hardships);
+    let (world, coordinators, drawn) = (&cluster.world, plan.coordinators, &plan.hardships);
     while !world.is_over() && !drawn.is_empty() {
         world.pause(plan.between_ms).await;
         let hardship = drawn[world.below(drawn.len() as u64) as usize];
@@ -185,12 +185,12 @@ pub(crate) async fn befall(cluster: Arc<SimCluster>, plan: &Plan) {
             cluster.names_with_former()
         };
         let name = &names[world.below(names.len() as u64) as usize];
-        let face = world.below(faces as u64) as usize;
+        let coordinator = world.below(coordinators as u64) as usize;
         // A batch that only the lost disk has could have been shown.
         if hardship == Hardship::MoveIsMissed {
             cluster.broker.set_losses(0);
         }
-        strike(&cluster, hardship, name, face, faces).await;
+        strike(&cluster, hardship, name, coordinator, coordinators).await;
         cluster.broker.set_losses(plan.losses_per_mille);
         drop((alone, beside));
     }
@@ -200,8 +200,8 @@ async fn strike(
     cluster: &Arc<SimCluster>,
     hardship: Hardship,
     name: &str,
-    face: usize,
-    faces: usize,
+    coordinator: usize,
+    coordinators: usize,
 ) {
     match hardship {
         Hardship::CounterDies => restart(cluster, name, Death::Process).await,
@@ -213,10 +213,10 @@ async fn strike(
             restart(cluster, name, Death::Disk).await;
         }
         Hardship::DiskRots if may_lose_disk(cluster, name) => rot_disk(cluster, name).await,
-        Hardship::ShownBatchIsLost => lose_shown_batch(cluster, name, face).await,
+        Hardship::ShownBatchIsLost => lose_shown_batch(cluster, name, coordinator).await,
         Hardship::DiskIsRestored => restore_disk(cluster, name).await,
         Hardship::CounterIsRemoved if may_lose_disk(cluster, name) => {
-            operator::remove(cluster, name, faces).await;
+            operator::remove(cluster, name, coordinators).await;
         }
         Hardship::QueueIsDeleted if another_has_all(cluster, name) => {
             cluster.note_loss(name);
@@ -236,38 +236,40 @@ async fn strike(
         | Hardship::CounterRunsTwice
         | Hardship::QueueIsDeleted
         | Hardship::QueueIsPurged => {}
-        Hardship::CoordinatorDies => restart_coordinator(cluster, face).await,
+        Hardship::CoordinatorDies => restart_coordinator(cluster, coordinator).await,
         Hardship::BackupIsTaken => operator::back_up(cluster, name).await,
         Hardship::BackupIsRestored => restores::restore_backup(cluster, name).await,
-        Hardship::MoveIsMissed => missed_move::miss_move(cluster, name, face, faces).await,
-        Hardship::CounterJoins => join_counter(cluster, faces).await,
+        Hardship::MoveIsMissed => {
+            missed_move::miss_move(cluster, name, coordinator, coordinators).await
+        }
+        Hardship::CounterJoins => join_counter(cluster, coordinators).await,
         Hardship::CounterIsReplaced => {
             let has_room = cluster.names_with_former().len() < COUNTERS_MAX;
             // The operator looks at the state of the cluster first.
             if has_room && cluster.complete().contains_key(name) {
-                moves::replace_counter(cluster, name, faces).await;
+                moves::replace_counter(cluster, name, coordinators).await;
             }
         }
-        Hardship::CoordinatorIsCloned => twins::clone_coordinator(cluster, faces).await,
+        Hardship::CoordinatorIsCloned => twins::clone_coordinator(cluster, coordinators).await,
         Hardship::BrokerNodeIsApart => surroundings::set_node_apart(cluster).await,
         Hardship::BrokerNodeIsDown => surroundings::stop_node(cluster).await,
         Hardship::QueueLacksMajority => surroundings::take_majority(cluster, name).await,
-        Hardship::ProcessIsPaused => surroundings::pause_process(cluster, name, face).await,
+        Hardship::ProcessIsPaused => surroundings::pause_process(cluster, name, coordinator).await,
         Hardship::BrokerRestarts => surroundings::restart_broker(cluster).await,
-        Hardship::BrokerForgets => surroundings::forget(cluster, faces).await,
+        Hardship::BrokerForgets => surroundings::forget(cluster, coordinators).await,
         Hardship::BrokerHasAlarm => surroundings::raise_alarm(cluster).await,
         Hardship::ExchangeIsDeleted => surroundings::delete_exchange(cluster, name),
-        Hardship::ConnectionsAreLost => surroundings::disconnect(cluster, name, face),
-        Hardship::BrokerIsCutOff => surroundings::cut_off(cluster, name, face).await,
-        Hardship::LinkIsCut => surroundings::cut_link(cluster, name, face).await,
+        Hardship::ConnectionsAreLost => surroundings::disconnect(cluster, name, coordinator),
+        Hardship::BrokerIsCutOff => surroundings::cut_off(cluster, name, coordinator).await,
+        Hardship::LinkIsCut => surroundings::cut_link(cluster, name, coordinator).await,
         Hardship::NetworkIsSlow => surroundings::slow_down(cluster).await,
     }
 }
 
-async fn restart_coordinator(cluster: &SimCluster, face: usize) {
-    cluster.kill_coordinator(face, cluster.world.happens(50));
+async fn restart_coordinator(cluster: &SimCluster, coordinator: usize) {
+    cluster.kill_coordinator(coordinator, cluster.world.happens(50));
     cluster.world.pause(BROKEN_MS).await;
-    cluster.start_coordinator(face);
+    cluster.start_coordinator(coordinator);
 }
 
 async fn fill_disk(cluster: &SimCluster, name: &str) {
@@ -321,7 +323,7 @@ async fn purge_queue(cluster: &Arc<SimCluster>, name: &str) {
     }
 }
 
-async fn join_counter(cluster: &Arc<SimCluster>, faces: usize) {
+async fn join_counter(cluster: &Arc<SimCluster>, coordinators: usize) {
     if cluster.names().len() < COUNTERS_MAX {
         let mut name = format!("n{}", cluster.world.below(1 << 20));
         // Where partitions move, a name tells its age. A plain one would pass for the oldest.
@@ -331,7 +333,7 @@ async fn join_counter(cluster: &Arc<SimCluster>, faces: usize) {
         cluster.add_counter(&name);
         cluster.start_counter(&name);
         cluster.world.pause(BROKEN_MS).await;
-        operator::name_all(cluster, faces).await;
+        operator::name_all(cluster, coordinators).await;
     }
 }
 
@@ -370,7 +372,7 @@ async fn break_disk(cluster: &Arc<SimCluster>, name: &str, fault: Fault) {
 }
 
 /// Ends all hardship: everything runs and is reachable.
-pub(crate) async fn heal(cluster: &Arc<SimCluster>, faces: usize) {
+pub(crate) async fn heal(cluster: &Arc<SimCluster>, coordinators: usize) {
     cluster.world.tell("all hardship ends");
     cluster.network.heal();
     cluster.broker.set_losses(0);
@@ -382,15 +384,15 @@ pub(crate) async fn heal(cluster: &Arc<SimCluster>, faces: usize) {
             cluster.start_counter(&name);
         }
     }
-    for face in 0..faces {
-        if cluster.coordinator(face).is_none() {
-            cluster.start_coordinator(face);
+    for coordinator in 0..coordinators {
+        if cluster.coordinator(coordinator).is_none() {
+            cluster.start_coordinator(coordinator);
         }
     }
     sleep(Duration::from_secs(1)).await;
     let is_unproven =
         cluster.relied_on_unnamed.load(Ordering::Relaxed) && cluster.has_no_complete();
     if cluster.is_unrepaired.load(Ordering::Relaxed) || is_unproven {
-        operator::repair(cluster, faces).await;
+        operator::repair(cluster, coordinators).await;
     }
 }

@@ -75,16 +75,22 @@ pub(crate) fn has_batches_of(
 /// A coordinator dies when one queue has its first batch. Another one shows the batch, and the only
 /// counter that has it loses its disk. Reads must become exact again without an operator (schedule
 /// 11). The batch has only a duplicate, so no count may change.
-pub(crate) async fn lose_shown_batch(cluster: &Arc<SimCluster>, name: &str, face: usize) {
+pub(crate) async fn lose_shown_batch(cluster: &Arc<SimCluster>, name: &str, coordinator: usize) {
     let epoch = Epoch(cluster.world.random());
-    let shown = tokio::time::timeout(SHOWN_MAX, show_batch(cluster, name, face, epoch)).await;
+    let shown =
+        tokio::time::timeout(SHOWN_MAX, show_batch(cluster, name, coordinator, epoch)).await;
     if shown.is_ok_and(|shown| shown.is_some()) && may_lose(cluster, name, Some(epoch)) {
         cluster.note_loss(name);
         restart(cluster, name, Death::Disk).await;
     }
 }
 
-async fn show_batch(cluster: &SimCluster, name: &str, face: usize, epoch: Epoch) -> Option<()> {
+async fn show_batch(
+    cluster: &SimCluster,
+    name: &str,
+    coordinator: usize,
+    epoch: Epoch,
+) -> Option<()> {
     let items = {
         let ledger = cluster.world.ledger.lock();
         let (tenant, id) = ledger.acknowledged_items().min()?;
@@ -113,18 +119,18 @@ async fn show_batch(cluster: &SimCluster, name: &str, face: usize, epoch: Epoch)
         .basic_publish("".into(), queue.into(), options, &bytes, properties)
         .await
         .ok()?;
-    read_strong(cluster, face).await.map(drop)
+    read_strong(cluster, coordinator).await.map(drop)
 }
 
 /// Sends a strong read to a coordinator. Returns whether its answer is exact, if there is one.
-pub(crate) async fn read_strong(cluster: &SimCluster, face: usize) -> Option<bool> {
+pub(crate) async fn read_strong(cluster: &SimCluster, coordinator: usize) -> Option<bool> {
     let strong = ReadOptions {
         consistency: Consistency::Strong,
         after: None,
         also_after: Vec::new(),
         timeout: SHOWN_MAX,
     };
-    let (node, nobody) = (cluster.coordinator(face)?, CountsQuery(Arc::new([])));
+    let (node, nobody) = (cluster.coordinator(coordinator)?, CountsQuery(Arc::new([])));
     let read = node.run(node.coordinator.read(&nobody, &strong)).await;
     read.ok().map(|read| read.exact)
 }

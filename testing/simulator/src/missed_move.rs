@@ -22,12 +22,17 @@ const STEP: Duration = Duration::from_secs(8);
 const WATCHED: Duration = Duration::from_secs(80);
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Lets the coordinator at `face` miss the move from `name`, if the cluster is healthy.
-pub(crate) async fn miss_move(cluster: &Arc<SimCluster>, name: &str, face: usize, faces: usize) {
+/// Lets the coordinator at `coordinator` miss the move from `name`, if the cluster is healthy.
+pub(crate) async fn miss_move(
+    cluster: &Arc<SimCluster>,
+    name: &str,
+    coordinator: usize,
+    coordinators: usize,
+) {
     let (world, all) = (&cluster.world, cluster.names());
     let is_healthy =
         cluster.names_with_former() == all && all.iter().all(|counter| cluster.is_whole(counter));
-    let Some(sleeper) = cluster.coordinator(face).filter(|_| is_healthy) else {
+    let Some(sleeper) = cluster.coordinator(coordinator).filter(|_| is_healthy) else {
         return;
     };
     world.tell(format_args!("{} sleeps through a move", sleeper.client));
@@ -41,7 +46,7 @@ pub(crate) async fn miss_move(cluster: &Arc<SimCluster>, name: &str, face: usize
     cluster.kill_counter(&next, Death::Process);
     sleeper.supervisor.pause().end();
     sleep(STEP).await;
-    (0..faces).for_each(|face| cluster.kill_coordinator(face, false));
+    (0..coordinators).for_each(|coordinator| cluster.kill_coordinator(coordinator, false));
     let mut staying = all.iter().filter(|counter| *counter != name);
     if let Some(wiped) = staying.next().filter(|_| has_caught_up) {
         cluster.note_loss(wiped);
@@ -53,7 +58,7 @@ pub(crate) async fn miss_move(cluster: &Arc<SimCluster>, name: &str, face: usize
         cluster.kill_counter(name, Death::Process);
     }
     announce_move(cluster);
-    (0..faces).for_each(|face| cluster.start_coordinator(face));
+    (0..coordinators).for_each(|coordinator| cluster.start_coordinator(coordinator));
     cluster.start_counter(&next);
     sleep(WATCHED).await;
     if cluster.former.lock().get(name) != Some(&Tenure::Former) && !cluster.has_all(&next) {

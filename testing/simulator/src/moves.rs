@@ -156,7 +156,7 @@ impl SimCluster {
 
 /// Changes the counters of the cluster: a new one for `name`. The coordinators get the new names
 /// before or after the new counter starts: by a restart, or while they run.
-pub(crate) async fn replace_counter(cluster: &Arc<SimCluster>, name: &str, faces: usize) {
+pub(crate) async fn replace_counter(cluster: &Arc<SimCluster>, name: &str, coordinators: usize) {
     let world = &cluster.world;
     let number = world.below(1 << 20);
     if cluster.names().len() > 1 && world.happens(25) {
@@ -169,12 +169,12 @@ pub(crate) async fn replace_counter(cluster: &Arc<SimCluster>, name: &str, faces
         world.pause(BROKEN_MS).await;
     }
     match number % 4 {
-        0 => name_all(cluster, faces).await,
+        0 => name_all(cluster, coordinators).await,
         way => {
             announce_move(cluster);
             // To wait for complete counters must not be what makes a change safe.
-            for face in (0..faces).filter(|_| way == 1) {
-                rename_at_once(cluster, face);
+            for coordinator in (0..coordinators).filter(|_| way == 1) {
+                rename_at_once(cluster, coordinator);
             }
         }
     }
@@ -204,8 +204,8 @@ pub(crate) fn announce_move(cluster: &SimCluster) {
 }
 
 /// Lets a coordinator name new counters before they are complete.
-fn rename_at_once(cluster: &SimCluster, face: usize) {
-    let Some(running) = cluster.coordinator(face) else {
+fn rename_at_once(cluster: &SimCluster, coordinator: usize) {
+    let Some(running) = cluster.coordinator(coordinator) else {
         return;
     };
     let (world, settings) = (Arc::clone(&cluster.world), cluster.reloaded.subscribe());

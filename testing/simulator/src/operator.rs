@@ -29,21 +29,21 @@ const EFFORT_MAX: Duration = Duration::from_secs(120);
 /// Runs `accept-loss` while no counter is complete, and then at each coordinator that misses a
 /// batch: only the coordinator that published it may know of it. Records whether that is still to
 /// be done, because the broker loses so many messages that no plan is made in time.
-pub(crate) async fn repair(cluster: &SimCluster, faces: usize) {
-    let is_done = try_to_repair(cluster, faces).await;
+pub(crate) async fn repair(cluster: &SimCluster, coordinators: usize) {
+    let is_done = try_to_repair(cluster, coordinators).await;
     cluster.is_unrepaired.store(!is_done, Ordering::Relaxed);
 }
 
-async fn try_to_repair(cluster: &SimCluster, faces: usize) -> bool {
+async fn try_to_repair(cluster: &SimCluster, coordinators: usize) -> bool {
     let deadline = Instant::now() + EFFORT_MAX;
     while !heals(cluster).await && Instant::now() < deadline {
         // A complete counter may not have noticed its loss yet.
         if !has_source(cluster, cluster.complete().into_keys()) {
-            accept(cluster, cluster.world.below(faces as u64) as usize).await;
+            accept(cluster, cluster.world.below(coordinators as u64) as usize).await;
         }
     }
-    for face in 0..faces {
-        while !accept(cluster, face).await {
+    for coordinator in 0..coordinators {
+        while !accept(cluster, coordinator).await {
             if Instant::now() >= deadline {
                 return false;
             }
@@ -70,8 +70,8 @@ fn has_source(cluster: &SimCluster, complete: impl IntoIterator<Item = String>) 
 }
 
 /// Accepts what a coordinator's plan lists. Returns whether nothing was missing.
-async fn accept(cluster: &SimCluster, face: usize) -> bool {
-    let Some(node) = cluster.coordinator(face) else {
+async fn accept(cluster: &SimCluster, coordinator: usize) -> bool {
+    let Some(node) = cluster.coordinator(coordinator) else {
         return true;
     };
     let plan = match node.coordinator.loss_plan(PLAN_TIMEOUT).await {
@@ -104,7 +104,7 @@ async fn accept(cluster: &SimCluster, face: usize) -> bool {
     let accepted = node.coordinator.accept_loss(&plan.missing, &counters).await;
     let accepted = accepted.map(|_| ());
     cluster.world.tell(format_args!(
-        "operator: accepts {:?} at {face} and completes {:?}: {accepted:?}",
+        "operator: accepts {:?} at {coordinator} and completes {:?}: {accepted:?}",
         plan.missing, plan.loss_ids
     ));
     false
@@ -136,21 +136,21 @@ pub(crate) async fn back_up(cluster: &SimCluster, name: &str) {
 }
 
 /// Restarts the coordinators, one after the other. From then on they name the present counters.
-pub(crate) async fn name_all(cluster: &SimCluster, faces: usize) {
-    for face in 0..faces {
-        cluster.kill_coordinator(face, false);
-        cluster.start_coordinator(face);
+pub(crate) async fn name_all(cluster: &SimCluster, coordinators: usize) {
+    for coordinator in 0..coordinators {
+        cluster.kill_coordinator(coordinator, false);
+        cluster.start_coordinator(coordinator);
         sleep(LOOK_INTERVAL).await;
     }
 }
 
 /// Removes a counter: it stops, no coordinator names it any more, and its queues are deleted.
-pub(crate) async fn remove(cluster: &SimCluster, name: &str, faces: usize) {
+pub(crate) async fn remove(cluster: &SimCluster, name: &str, coordinators: usize) {
     cluster.kill_counter(name, Death::Process);
     cluster.counters.lock().remove(name);
     cluster.change_settings();
     cluster.removed.lock().insert(name.to_owned());
-    name_all(cluster, faces).await;
+    name_all(cluster, coordinators).await;
     delete_queues(cluster, name).await;
 }
 

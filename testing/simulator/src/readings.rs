@@ -24,19 +24,21 @@ pub(crate) async fn work(cluster: &SimCluster, plan: &Plan) {
         let mut dice = world.dice();
         while !world.is_over() {
             world.pause(PAUSE_MS).await;
-            let face = dice.below(plan.coordinators as u64) as usize;
+            let coordinator = dice.below(plan.coordinators as u64) as usize;
             let done = if dice.below(3) == 0 {
                 let quarter = u32::from(plan.has_expiry && dice.below(3) > 0);
-                read(cluster, face, dice.below(READ_TURNS), quarter).await
+                read(cluster, coordinator, dice.below(READ_TURNS), quarter).await
             } else {
                 let number = world.ledger.lock().readings.draw(&mut dice);
                 // Also a late retry of any post.
                 let retried = dice.below(number as u64 + 1) as usize;
-                post(cluster, face, number)
+                post(cluster, coordinator, number)
                     .await
-                    .and(post(cluster, face, retried).await)
+                    .and(post(cluster, coordinator, retried).await)
             };
-            world.tell(format_args!("writer of readings at {face}: {done:?}"));
+            world.tell(format_args!(
+                "writer of readings at {coordinator}: {done:?}"
+            ));
         }
     };
     if plan.has_readings {
@@ -44,8 +46,8 @@ pub(crate) async fn work(cluster: &SimCluster, plan: &Plan) {
     }
 }
 
-async fn post(cluster: &SimCluster, face: usize, number: usize) -> Result<(), String> {
-    let node = cluster.coordinator(face).ok_or("no coordinator")?;
+async fn post(cluster: &SimCluster, coordinator: usize, number: usize) -> Result<(), String> {
+    let node = cluster.coordinator(coordinator).ok_or("no coordinator")?;
     let (path, body) = cluster.world.ledger.lock().readings.request(number);
     match request(&node, path, Some(body.to_string()))
         .await
@@ -61,10 +63,15 @@ async fn post(cluster: &SimCluster, face: usize, number: usize) -> Result<(), St
 }
 
 /// Reads a period that begins with `quarter`. Only the quarter-hour 0 ever expires.
-async fn read(cluster: &SimCluster, face: usize, turn: u64, quarter: u32) -> Result<(), String> {
+async fn read(
+    cluster: &SimCluster,
+    coordinator: usize,
+    turn: u64,
+    quarter: u32,
+) -> Result<(), String> {
     let (world, node) = (
         &cluster.world,
-        cluster.coordinator(face).ok_or("no coordinator")?,
+        cluster.coordinator(coordinator).ok_or("no coordinator")?,
     );
     let (begun, was_lenient) = (
         world.ledger.lock().readings.begin_at(turn, quarter),
@@ -90,15 +97,15 @@ async fn read(cluster: &SimCluster, face: usize, turn: u64, quarter: u32) -> Res
 ///
 /// # Errors
 /// What may still change.
-pub(crate) async fn is_settled(cluster: &SimCluster, faces: usize) -> Result<(), String> {
+pub(crate) async fn is_settled(cluster: &SimCluster, coordinators: usize) -> Result<(), String> {
     let open = cluster.world.ledger.lock().readings.open();
     for number in open {
         post(cluster, 0, number).await?;
     }
-    for face in 0..faces {
+    for coordinator in 0..coordinators {
         for turn in 0..READ_TURNS {
             for quarter in 0..2 {
-                read(cluster, face, turn, quarter).await?;
+                read(cluster, coordinator, turn, quarter).await?;
             }
         }
     }

@@ -113,8 +113,8 @@ impl Host for SimHost {
 }
 
 async fn simulate(plan: Plan) -> Outcome {
-    let faces = plan.coordinators;
-    let world = World::new(plan.seed, faces);
+    let coordinators = plan.coordinators;
+    let world = World::new(plan.seed, coordinators);
     let counters: Vec<String> = (1..=plan.counters).map(|n| format!("c{n}")).collect();
     world.tell(&plan);
     let broker = Node::default();
@@ -125,12 +125,12 @@ async fn simulate(plan: Plan) -> Outcome {
     for name in counters.iter().filter(|_| plan.scenario.is_none()) {
         cluster.start_counter(name);
     }
-    for face in 0..faces {
-        cluster.start_coordinator(face);
+    for coordinator in 0..coordinators {
+        cluster.start_coordinator(coordinator);
     }
     let work = async {
         match plan.scenario {
-            Some(scenario) => scenario.play(&cluster, faces).await,
+            Some(scenario) => scenario.play(&cluster, coordinators).await,
             None => tokio::time::sleep(plan.work).await,
         }
         world.end();
@@ -160,10 +160,10 @@ async fn simulate(plan: Plan) -> Outcome {
 }
 
 async fn check_end(cluster: &Arc<SimCluster>, plan: &Plan) {
-    let (world, faces) = (&cluster.world, plan.coordinators);
+    let (world, coordinators) = (&cluster.world, plan.coordinators);
     // After a loss the counters must agree, but no longer with what clients know.
     let is_lossy = plan.scenario.is_some_and(Scenario::loses_items);
-    let asked = if is_lossy { 0 } else { faces };
+    let asked = if is_lossy { 0 } else { coordinators };
     let check = async |modelled| {
         settle(cluster, async || {
             is_settled(cluster, asked).await?;
@@ -183,26 +183,32 @@ async fn check_end(cluster: &Arc<SimCluster>, plan: &Plan) {
         return;
     }
     if !is_lossy {
-        heal(cluster, faces).await;
+        heal(cluster, coordinators).await;
     }
     check(asked).await;
     // Only now, because a cluster must recover without further batches.
     if plan.has_deletions && !world.has_failed() {
         settle(cluster, async || {
-            deletions::rest::takes_back(cluster, faces).await
+            deletions::rest::takes_back(cluster, coordinators).await
         })
         .await;
         check(0).await;
     }
     if plan.has_spends && !world.has_failed() {
-        spends::check_end(cluster, faces).await;
+        spends::check_end(cluster, coordinators).await;
     }
     if plan.has_readings && !world.has_failed() {
-        settle(cluster, async || readings::is_settled(cluster, faces).await).await;
+        settle(cluster, async || {
+            readings::is_settled(cluster, coordinators).await
+        })
+        .await;
     }
     if plan.has_expiry && !world.has_failed() {
         settle(cluster, async || expiry::finish(cluster).await).await;
-        settle(cluster, async || readings::is_settled(cluster, faces).await).await;
+        settle(cluster, async || {
+            readings::is_settled(cluster, coordinators).await
+        })
+        .await;
     }
 }
 
@@ -224,7 +230,7 @@ pub(crate) async fn settle(cluster: &SimCluster, is_well: impl AsyncFn() -> Resu
     }
 }
 
-async fn is_settled(cluster: &SimCluster, faces: usize) -> Result<(), String> {
+async fn is_settled(cluster: &SimCluster, coordinators: usize) -> Result<(), String> {
     let mut former = cluster.former.lock().clone();
     former.retain(|_, tenure| *tenure != Tenure::Removed);
     if !former.is_empty() {
@@ -240,13 +246,13 @@ async fn is_settled(cluster: &SimCluster, faces: usize) -> Result<(), String> {
     if !items.all(|items| Some(items) == first) {
         return Err(format!("counters differ: {complete:?}"));
     }
-    for face in 0..faces {
-        let Some(node) = cluster.coordinator(face) else {
-            return Err(format!("coordinator {face} does not run"));
+    for coordinator in 0..coordinators {
+        let Some(node) = cluster.coordinator(coordinator) else {
+            return Err(format!("coordinator {coordinator} does not run"));
         };
         for (what, consistency) in last_reads(cluster) {
             let read = Read {
-                face,
+                coordinator,
                 life: node.number,
                 what,
                 consistency,
@@ -296,8 +302,8 @@ pub(crate) async fn check_last(
     let begun = cluster.world.ledger.lock().begin(read);
     let (answer, flags) = clients::answer(&cluster.world, node, &begun.read).await?;
     if !answer.exact {
-        let face = begun.read.face;
-        return Err(format!("coordinator {face} answers {answer:?}"));
+        let coordinator = begun.read.coordinator;
+        return Err(format!("coordinator {coordinator} answers {answer:?}"));
     }
     if let Err(violation) = clients::judge(&cluster.world, &begun, &answer, flags) {
         cluster.world.violated(violation);

@@ -91,8 +91,11 @@ impl Scenario {
     }
 
     /// Starts the counters of a cluster whose coordinators run, and lets the schedule happen.
-    pub(crate) async fn play(self, cluster: &Arc<SimCluster>, faces: usize) {
-        let scene = Scene { cluster, faces };
+    pub(crate) async fn play(self, cluster: &Arc<SimCluster>, coordinators: usize) {
+        let scene = Scene {
+            cluster,
+            coordinators,
+        };
         let all = cluster.names();
         sleep(STEP).await;
         match self {
@@ -136,7 +139,7 @@ impl Scenario {
 
 struct Scene<'c> {
     cluster: &'c Arc<SimCluster>,
-    faces: usize,
+    coordinators: usize,
 }
 
 impl Scene<'_> {
@@ -156,11 +159,12 @@ impl Scene<'_> {
     }
 
     fn kill_coordinators(&self) {
-        (0..self.faces).for_each(|face| self.cluster.kill_coordinator(face, false));
+        (0..self.coordinators)
+            .for_each(|coordinator| self.cluster.kill_coordinator(coordinator, false));
     }
 
     async fn start_coordinators(&self) {
-        (0..self.faces).for_each(|face| self.cluster.start_coordinator(face));
+        (0..self.coordinators).for_each(|coordinator| self.cluster.start_coordinator(coordinator));
         sleep(STEP).await;
     }
 
@@ -293,7 +297,7 @@ impl Scene<'_> {
             let why = "a full counter left batches in its queue";
             cluster.world.violated(why);
         }
-        if self.exact().await < self.faces {
+        if self.exact().await < self.coordinators {
             let why = "a full counter stops strong reads, although older ones have everything";
             cluster.world.violated(why);
         }
@@ -303,15 +307,16 @@ impl Scene<'_> {
         self.start(all).await;
         while self.cluster.former.lock().is_empty() && !self.cluster.world.is_over() {
             sleep(LOOK_INTERVAL).await;
-            missed_move::miss_move(self.cluster, &all[0], 0, self.faces).await;
+            missed_move::miss_move(self.cluster, &all[0], 0, self.coordinators).await;
         }
     }
 
     /// The number of coordinators that answer a strong read exactly.
     async fn exact(&self) -> usize {
         let mut exact = 0;
-        for face in 0..self.faces {
-            exact += usize::from(losses::read_strong(self.cluster, face).await == Some(true));
+        for coordinator in 0..self.coordinators {
+            exact +=
+                usize::from(losses::read_strong(self.cluster, coordinator).await == Some(true));
         }
         exact
     }
@@ -330,9 +335,9 @@ impl Scene<'_> {
         let world = &self.cluster.world;
         world.set_lenient(true);
         let most = self.most_items();
-        operator::repair(self.cluster, self.faces).await;
+        operator::repair(self.cluster, self.coordinators).await;
         let deadline = Instant::now() + HEALING_MAX;
-        while self.exact().await < self.faces && !world.is_over() {
+        while self.exact().await < self.coordinators && !world.is_over() {
             if Instant::now() >= deadline {
                 world.violated("strong reads are not exact after the loss was accepted");
             }

@@ -162,7 +162,7 @@ pub(crate) async fn raise_alarm(cluster: &SimCluster) {
 }
 
 /// Replaces the broker's disk. Nothing that was acknowledged may be on that disk only.
-pub(crate) async fn forget(cluster: &Arc<SimCluster>, faces: usize) {
+pub(crate) async fn forget(cluster: &Arc<SimCluster>, coordinators: usize) {
     let (world, broker) = (&cluster.world, &cluster.broker);
     let (copy, copied_at) = (broker.image(true), Instant::now());
     world.pause(BROKEN_MS).await;
@@ -189,21 +189,21 @@ pub(crate) async fn forget(cluster: &Arc<SimCluster>, faces: usize) {
     }
     broker.start();
     world.tell("the broker starts");
-    operator::repair(cluster, faces).await;
+    operator::repair(cluster, coordinators).await;
 }
 
 /// Ends the connections of a node to the broker.
-pub(crate) fn disconnect(cluster: &SimCluster, name: &str, face: usize) {
-    let client = client(cluster, name, face);
+pub(crate) fn disconnect(cluster: &SimCluster, name: &str, coordinator: usize) {
+    let client = client(cluster, name, coordinator);
     let world = &cluster.world;
     world.tell(format_args!("{client} loses its connections to the broker"));
     cluster.broker.disconnect(&client);
 }
 
 /// Holds up everything between a node and the broker.
-pub(crate) async fn cut_off(cluster: &SimCluster, name: &str, face: usize) {
+pub(crate) async fn cut_off(cluster: &SimCluster, name: &str, coordinator: usize) {
     let (world, broker) = (&cluster.world, &cluster.broker);
-    let client = client(cluster, name, face);
+    let client = client(cluster, name, coordinator);
     let directions = match world.below(3) {
         0 => &[Direction::ToNode][..],
         1 => &[Direction::ToClient],
@@ -219,13 +219,13 @@ pub(crate) async fn cut_off(cluster: &SimCluster, name: &str, face: usize) {
 }
 
 /// Pauses the process of a counter or of a coordinator.
-pub(crate) async fn pause_process(cluster: &SimCluster, name: &str, face: usize) {
+pub(crate) async fn pause_process(cluster: &SimCluster, name: &str, coordinator: usize) {
     let (world, broker) = (&cluster.world, &cluster.broker);
     let counter = cluster
         .process(name)
         .map(|process| (process.client, process.supervisor));
     let coordinator = cluster
-        .coordinator(face)
+        .coordinator(coordinator)
         .map(|process| (process.client, process.supervisor));
     let chosen = if world.happens(50) {
         counter
@@ -247,13 +247,13 @@ pub(crate) async fn pause_process(cluster: &SimCluster, name: &str, face: usize)
 }
 
 /// Loses the messages from one node to another.
-pub(crate) async fn cut_link(cluster: &SimCluster, name: &str, face: usize) {
+pub(crate) async fn cut_link(cluster: &SimCluster, name: &str, coordinator: usize) {
     let world = &cluster.world;
     let names = cluster.names();
     // Another counter, or a coordinator.
     let other = names.into_iter().find(|other| other != name);
     let other = other.filter(|_| world.happens(50));
-    let other = other.unwrap_or_else(|| coordinator_name(face));
+    let other = other.unwrap_or_else(|| coordinator_name(coordinator));
     let (from, to) = if world.happens(50) {
         (other.as_str(), name)
     } else {
@@ -277,9 +277,11 @@ pub(crate) async fn slow_down(cluster: &SimCluster) {
 }
 
 /// The user of a counter or of a coordinator at the broker.
-fn client(cluster: &SimCluster, name: &str, face: usize) -> String {
+fn client(cluster: &SimCluster, name: &str, coordinator: usize) -> String {
     let counter = cluster.process(name).map(|process| process.client);
-    let coordinator = cluster.coordinator(face).map(|running| running.client);
+    let coordinator = cluster
+        .coordinator(coordinator)
+        .map(|running| running.client);
     let chosen = if cluster.world.happens(50) {
         counter
     } else {

@@ -51,23 +51,23 @@ pub(crate) async fn run_twice(cluster: &Arc<SimCluster>, name: &str) {
 
 /// Lets both coordinators continue the same epoch, until the operator restarts them. What they
 /// acknowledge counts, but answers may lack it until all counters have applied it.
-pub(crate) async fn clone_coordinator(cluster: &SimCluster, faces: usize) {
+pub(crate) async fn clone_coordinator(cluster: &SimCluster, coordinators: usize) {
     let world = &cluster.world;
-    if faces < 2 {
+    if coordinators < 2 {
         return;
     }
     world.tell("a coordinator is cloned");
     world.set_lenient(true);
     let identity = cluster.new_identity(0);
-    for face in 0..faces {
-        cluster.kill_coordinator(face, false);
-        cluster.start_coordinator_as(face, identity.clone());
+    for coordinator in 0..coordinators {
+        cluster.kill_coordinator(coordinator, false);
+        cluster.start_coordinator_as(coordinator, identity.clone());
     }
     world.pause(2 * BROKEN_MS).await;
     world.tell("the clones are restarted");
-    for face in 0..faces {
-        cluster.kill_coordinator(face, false);
-        cluster.start_coordinator(face);
+    for coordinator in 0..coordinators {
+        cluster.kill_coordinator(coordinator, false);
+        cluster.start_coordinator(coordinator);
     }
     let names = cluster.names();
     while !names.iter().all(|name| cluster.has_all(name)) && !world.is_over() {

@@ -135,11 +135,11 @@ fn scan(store: &DiskReader, usage: &checker::Usage) -> Result<Shown, StoreError>
     })
 }
 
-/// Checks every store and the first `faces` coordinators.
+/// Checks every store and the first `coordinators` coordinators.
 ///
 /// # Errors
 /// What may still change, because a post with an unknown outcome is on its way.
-pub(crate) async fn is_settled(cluster: &SimCluster, faces: usize) -> Result<(), String> {
+pub(crate) async fn is_settled(cluster: &SimCluster, coordinators: usize) -> Result<(), String> {
     let tenants = clients::all_tenants(&cluster.world.ledger.lock());
     let mut common = None;
     for name in cluster.names() {
@@ -159,8 +159,8 @@ pub(crate) async fn is_settled(cluster: &SimCluster, faces: usize) -> Result<(),
         }
     }
     for (tenant, keys) in common.unwrap_or_default() {
-        for face in 0..faces {
-            check_coordinator(cluster, face, &tenant, &keys).await?;
+        for coordinator in 0..coordinators {
+            check_coordinator(cluster, coordinator, &tenant, &keys).await?;
         }
     }
     Ok(())
@@ -168,12 +168,12 @@ pub(crate) async fn is_settled(cluster: &SimCluster, faces: usize) -> Result<(),
 
 async fn check_coordinator(
     cluster: &SimCluster,
-    face: usize,
+    coordinator: usize,
     tenant: &str,
     keys: &Keys,
 ) -> Result<(), String> {
-    let node = cluster.coordinator(face);
-    let node = node.ok_or(format!("coordinator {face} does not run"))?;
+    let node = cluster.coordinator(coordinator);
+    let node = node.ok_or(format!("coordinator {coordinator} does not run"))?;
     let usage =
         checker::Usage::all_of(tenant).map(|usage| (keys.model(&usage), What::Usage(usage)));
     let count = (
@@ -182,7 +182,7 @@ async fn check_coordinator(
     );
     for (model, what) in usage.into_iter().chain([count]) {
         let read = Read {
-            face,
+            coordinator,
             life: node.number,
             what,
             consistency: Consistency::Session,
@@ -192,12 +192,12 @@ async fn check_coordinator(
         let (shown, Flags { erased, .. }) = check_last(cluster, &node, read).await?;
         if matches!(shown, Shown::Counts(_)) && erased != keys.is_erased {
             return Err(format!(
-                "coordinator {face} shows erased={erased} of {tenant}"
+                "coordinator {coordinator} shows erased={erased} of {tenant}"
             ));
         }
         if shown != model {
             return Err(format!(
-                "coordinator {face} shows {shown:?} of {tenant}, not {model:?}"
+                "coordinator {coordinator} shows {shown:?} of {tenant}, not {model:?}"
             ));
         }
     }

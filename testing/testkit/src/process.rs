@@ -90,13 +90,13 @@ pub fn wait(child: &mut Child, limit: Duration) -> Option<ExitStatus> {
 
 /// The address of a process, which changes with each start.
 #[derive(Debug, Clone)]
-pub struct Face {
+pub struct ProcessHandle {
     /// The output file of each start. Starts are counted from 1.
     life: Arc<AtomicU64>,
     path: PathBuf,
 }
 
-impl Face {
+impl ProcessHandle {
     fn output(&self, life: u64) -> PathBuf {
         self.path.with_extension(format!("{life}.out"))
     }
@@ -123,7 +123,7 @@ impl Face {
 pub struct Process {
     pub command: Command,
     log: PathBuf,
-    face: Face,
+    handle: ProcessHandle,
     child: Option<Child>,
 }
 
@@ -140,7 +140,7 @@ impl Process {
         let log = dir.join(format!("{name}.log"));
         Self {
             command,
-            face: Face {
+            handle: ProcessHandle {
                 life: Arc::default(),
                 path: log.clone(),
             },
@@ -154,18 +154,18 @@ impl Process {
     pub fn restart(&mut self) {
         assert!(self.child.is_none(), "{:?} runs already", self.command);
         let log = File::options().create(true).append(true).open(&self.log);
-        let life = self.face.life.load(Ordering::SeqCst) + 1;
-        let output = File::create(self.face.output(life)).expect("a file");
+        let life = self.handle.life.load(Ordering::SeqCst) + 1;
+        let output = File::create(self.handle.output(life)).expect("a file");
         self.command
             .stdin(Stdio::null())
             .stdout(output)
             .stderr(log.expect("a file"));
         self.child = Some(reaper::spawn(&mut self.command));
-        self.face.life.store(life, Ordering::SeqCst);
+        self.handle.life.store(life, Ordering::SeqCst);
     }
 
-    pub fn face(&self) -> Face {
-        self.face.clone()
+    pub fn handle(&self) -> ProcessHandle {
+        self.handle.clone()
     }
 
     /// The address on which it listens. Waits until it does.
@@ -174,7 +174,7 @@ impl Process {
         until_blocking("an address", || {
             let ended = self.ended();
             assert!(ended.is_none(), "{:?} ended: {ended:?}", self.command);
-            self.face.url().ok_or("nothing printed")
+            self.handle.url().ok_or("nothing printed")
         })
     }
 
@@ -278,13 +278,13 @@ impl Process {
 
     /// The output of the current start.
     pub fn output(&self) -> String {
-        let life = self.face.life.load(Ordering::SeqCst);
-        fs::read_to_string(self.face.output(life)).unwrap_or_default()
+        let life = self.handle.life.load(Ordering::SeqCst);
+        fs::read_to_string(self.handle.output(life)).unwrap_or_default()
     }
 
     /// The ends of the log and of the output of the current start.
     pub fn log_tail(&self) -> String {
-        let output = self.face.output(self.face.life.load(Ordering::SeqCst));
+        let output = self.handle.output(self.handle.life.load(Ordering::SeqCst));
         tail(&self.log) + &tail(&output)
     }
 }

@@ -52,7 +52,10 @@ impl Books {
 
     /// Closes the next period with `program`, which may be an earlier release.
     pub(crate) fn close(&mut self, mut program: Command, cluster: &Cluster) {
-        let (from, url) = (self.end(), cluster.faces()[0].url().expect("a coordinator"));
+        let (from, url) = (
+            self.end(),
+            cluster.coordinators()[0].url().expect("a coordinator"),
+        );
         self.closings += 1;
         program.arg("close").arg(&self.folder);
         program.args([

@@ -180,7 +180,7 @@ impl Scene<'_> {
             // Otherwise a queue could lose its majority, or its only member.
             self.cluster.wait_for_members(0, nodes as u64).await;
         }
-        let coordinators = self.cluster.faces().len();
+        let coordinators = self.cluster.coordinators().len();
         let coordinator = self.dice.below(coordinators as u64);
         let coordinator = format!("coordinator-{coordinator}");
         let counter = self.dice.of(&self.counters);
@@ -221,7 +221,7 @@ impl Scene<'_> {
                 return false;
             }
         }
-        for coordinator in 0..self.cluster.faces().len() {
+        for coordinator in 0..self.cluster.coordinators().len() {
             let Ok(seen) = self.cluster.counters(coordinator).await else {
                 return false;
             };

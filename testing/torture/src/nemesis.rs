@@ -57,7 +57,7 @@ pub(crate) async fn torment(
 /// Upgrades all nodes in the order that the documentation tells: first the counters, then the
 /// coordinators, each once the one before is complete. Then it seals the cluster.
 pub(crate) async fn upgrade(scene: &mut Scene<'_>, history: &History) {
-    let coordinators = 0..scene.cluster.faces().len();
+    let coordinators = 0..scene.cluster.coordinators().len();
     let coordinators = coordinators.map(|number| format!("coordinator-{number}"));
     let names: Vec<String> = scene.counters.iter().cloned().chain(coordinators).collect();
     for name in names {

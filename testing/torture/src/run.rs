@@ -122,7 +122,7 @@ async fn start_all(cluster: &mut Cluster, clocks: Option<&Clocks>) {
 /// Starts the clients, whose ledger tells the history everything. `interval` is the time between
 /// two posts and between two reads, whether earlier ones are answered or not.
 fn load(cluster: &Cluster, history: &History, interval: Duration) -> Load {
-    let world = World::new(cluster.faces(), (0..COORDINATORS).collect());
+    let world = World::new(cluster.coordinators(), (0..COORDINATORS).collect());
     let listener = history.clone();
     let listener = Box::new(move |event: headcount_checker::history::Event<'_>| {
         listener.note(Entry::Client(event));

@@ -344,7 +344,7 @@ async fn the_secret_and_the_password_change_while_clients_post() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn with_shares_the_secret_and_the_password_change() {
+async fn with_partitions_the_secret_and_the_password_change() {
     change_secret_and_password(Setup::on(Broker::private()).partitions(3, 2)).await;
 }
 

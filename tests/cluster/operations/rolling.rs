@@ -139,7 +139,7 @@ async fn a_rolling_restart_behind_a_balancer_fails_no_request() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn with_shares_a_rolling_restart_fails_no_request() {
+async fn with_partitions_a_rolling_restart_fails_no_request() {
     restart_each_node(Setup::new().partitions(3, 2)).await;
 }
 

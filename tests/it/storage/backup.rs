@@ -179,7 +179,7 @@ const SERVE: &str = "serve --listen 127.0.0.1:0 --partitions auto --data-dir";
 
 /// Runs a command in `dir`, which must end with `code` and print `text`.
 #[track_caller]
-pub(crate) fn tells(dir: &Path, args: &str, code: i32, text: &str) -> String {
+pub(crate) fn assert_output(dir: &Path, args: &str, code: i32, text: &str) -> String {
     let ran = process::run(headcount().current_dir(dir).args(args.split(' ')), "");
     let told = ran.stdout + &ran.stderr;
     assert!(
@@ -203,7 +203,7 @@ pub(super) fn shell(dir: &Path, script: &str) {
 async fn backed_up(dir: &Path, name: &str) -> Node {
     let node = Node::start(&["--partitions", "4"]);
     node.post(&items("asd", 0, 400)).await;
-    tells(
+    assert_output(
         dir,
         &format!("backup --url {} --to {name}", node.url()),
         0,
@@ -217,14 +217,14 @@ async fn parts_that_do_not_fit_are_refused_by_name() {
     let dir = tempfile::tempdir().expect("a directory");
     let dir = dir.path();
     let (_ours, other) = (backed_up(dir, "a").await, backed_up(dir, "b").await);
-    tells(
+    assert_output(
         dir,
         &format!("backup --url {} --to a", other.url()),
         1,
         "another service",
     );
     for (from, to) in [("a", "ra"), ("b", "rb")] {
-        let told = tells(
+        let told = assert_output(
             dir,
             &format!("restore --from {from} --data-dir {to}"),
             0,
@@ -232,7 +232,7 @@ async fn parts_that_do_not_fit_are_refused_by_name() {
         );
         assert!(!told.contains("warning"), "{told}");
     }
-    tells(
+    assert_output(
         dir,
         &format!("backup --url {} --to rb", other.url()),
         1,
@@ -255,11 +255,11 @@ async fn parts_that_do_not_fit_are_refused_by_name() {
         ("mkdir m; cp -r $A/p0of4 m", "not restored"),
     ] {
         shell(dir, &format!("rm -rf m; A=a B=b; {mix}"));
-        tells(dir, "restore --from m --data-dir new", 1, why);
+        assert_output(dir, "restore --from m --data-dir new", 1, why);
         shell(dir, &format!("rm -r m; A=ra B=rb; {mix}"));
-        tells(dir, "verify --data-dir m", 1, why);
-        tells(dir, "repartition --data-dir m --into 3 --to new", 1, why);
-        tells(dir, &format!("{SERVE} m"), 2, why);
+        assert_output(dir, "verify --data-dir m", 1, why);
+        assert_output(dir, "repartition --data-dir m --into 3 --to new", 1, why);
+        assert_output(dir, &format!("{SERVE} m"), 2, why);
         assert!(!dir.join("new").exists(), "{mix}");
     }
     others_do_not_join(dir);
@@ -267,7 +267,7 @@ async fn parts_that_do_not_fit_are_refused_by_name() {
 
 /// `m` has the first partition of the backup `a`.
 fn others_do_not_join(dir: &Path) {
-    tells(
+    assert_output(
         dir,
         "restore --from b/p1of4 --data-dir m/p1of4",
         1,
@@ -276,14 +276,14 @@ fn others_do_not_join(dir: &Path) {
     shell(dir, "cp -r rb/p1of4 m");
     let counter = "counter --listen 127.0.0.1:0 --amqp-url amqp://127.0.0.1:0 --name c1 \
                    --counters c1 --partitions 4 --replicas 1 --data-dir m";
-    tells(dir, counter, 2, "another service");
-    tells(
+    assert_output(dir, counter, 2, "another service");
+    assert_output(
         dir,
         "restore --from a --data-dir new --name c1",
         1,
         "set --counters",
     );
-    tells(
+    assert_output(
         dir,
         "restore --from a --data-dir new --name c3 --counters c1,c2",
         1,
@@ -297,33 +297,33 @@ async fn a_backup_that_fails_or_is_interrupted_can_be_restored_and_continued() {
     let dir = dir.path();
     let node = backed_up(dir, "b").await;
     let back_up = |node: &Node| format!("backup --url {} --to b", node.url());
-    tells(dir, "restore --from b --data-dir older", 0, "400 items");
+    assert_output(dir, "restore --from b --data-dir older", 0, "400 items");
     // One partition can't be written, and another was about to be replaced.
     shell(dir, "touch b/p2of4.next");
-    tells(dir, &back_up(&node), 1, "p2of4: ");
+    assert_output(dir, &back_up(&node), 1, "p2of4: ");
     shell(
         dir,
         "rm b/p2of4.next; mv b/p1of4 b/p1of4.next; mkdir b/p1of4.replaced",
     );
-    tells(
+    assert_output(
         dir,
         "restore --from b --data-dir mixed",
         0,
         "different backups: mixed/p2of4",
     );
-    tells(dir, "verify --data-dir mixed", 0, "different backups");
+    assert_output(dir, "verify --data-dir mixed", 0, "different backups");
     node.post(&items("asd", 400, 100)).await;
-    let told = tells(dir, &(back_up(&node) + " --json"), 0, r#""items":500"#);
+    let told = assert_output(dir, &(back_up(&node) + " --json"), 0, r#""items":500"#);
     let told: serde_json::Value = serde_json::from_str(&told).expect("JSON");
     assert!(told["received_bytes"].as_u64() < told["bytes"].as_u64());
 
     let older = Node::start_in(&dir.join("older"), &["--partitions", "4"]);
-    tells(dir, &back_up(&older), 1, "keep this backup");
-    tells(dir, "restore --from b --data-dir kept", 0, "500 items");
+    assert_output(dir, &back_up(&older), 1, "keep this backup");
+    assert_output(dir, "restore --from b --data-dir kept", 0, "500 items");
     let kept = Node::start_in(&dir.join("kept"), &["--partitions", "4"]);
     kept.post(&items("asd", 400, 200)).await;
-    tells(dir, &back_up(&kept), 0, "600 items");
-    tells(dir, "restore --from b --data-dir last", 0, "600 items");
+    assert_output(dir, &back_up(&kept), 0, "600 items");
+    assert_output(dir, "restore --from b --data-dir last", 0, "600 items");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -335,14 +335,14 @@ async fn directories_backups_and_keys_of_66e5c767_are_used() {
         &format!("cp -r '{root}'/tests/fixtures/66e5c767/* .; chmod -R go= ."),
     );
     for to in ["r", "r/p1of2"] {
-        tells(
+        assert_output(
             dir,
             &format!("restore --from backup-p0 --data-dir {to}"),
             1,
             "of partition 0",
         );
     }
-    tells(
+    assert_output(
         dir,
         "restore --from p1.backup --data-dir r/p0of2",
         1,
@@ -352,7 +352,7 @@ async fn directories_backups_and_keys_of_66e5c767_are_used() {
         "backup-p0 --data-dir r/p0of2",
         "p1.backup --data-dir r/p1of2",
     ] {
-        tells(
+        assert_output(
             dir,
             &format!("restore --from {args}"),
             0,
@@ -364,10 +364,10 @@ async fn directories_backups_and_keys_of_66e5c767_are_used() {
         Node::start_in(&dir.join("r"), &flags).count("asd").await,
         100
     );
-    tells(dir, "verify --data-dir r", 0, "2 of 2");
+    assert_output(dir, "verify --data-dir r", 0, "2 of 2");
     // Only its items tell what this is.
     shell(dir, "cp -r folder/p0of2 half");
-    tells(dir, "verify --data-dir half", 1, "not a whole service");
+    assert_output(dir, "verify --data-dir half", 1, "not a whole service");
     is_upgraded(dir).await;
 }
 
@@ -382,14 +382,14 @@ async fn is_upgraded(dir: &Path) {
         process::run(count.args(["count", "--url", url, "asd"]), "").stdout,
         "asd\t120\n"
     );
-    tells(
+    assert_output(
         dir,
         &format!("backup --url {url} --counter local-p1 --to backup-p1"),
         0,
         "52 items",
     );
     shell(dir, "rm -r r/p1of2");
-    tells(
+    assert_output(
         dir,
         "restore --from backup-p1 --data-dir r/p1of2",
         1,
@@ -403,7 +403,7 @@ async fn an_unready_or_wrong_node_does_not_get_a_good_backup_blamed() {
     let (dir, node) = (dir.path(), Node::start(&["--partitions", "2"]));
     node.post(&items("asd", 0, 7)).await;
     let good = format!("backup --to good --url {}", node.url());
-    tells(dir, &good, 0, "7 items");
+    assert_output(dir, &good, 0, "7 items");
 
     let silent_broker = std::net::TcpListener::bind("127.0.0.1:0").expect("bound");
     let amqp_url = format!("amqp://{}", silent_broker.local_addr().expect("bound"));
@@ -413,15 +413,15 @@ async fn an_unready_or_wrong_node_does_not_get_a_good_backup_blamed() {
     let mut unready = Process::start("unready", command, dir);
     for to in ["good", "new", "new --counter c1", "-"] {
         let command = format!("backup --url {} --to {to}", unready.url());
-        tells(dir, &command, 1, "the node is not ready");
+        assert_output(dir, &command, 1, "the node is not ready");
     }
     assert!(!dir.join("new").exists());
-    tells(dir, &format!("{good}/wrong"), 1, "coordinators by --url");
-    tells(
+    assert_output(dir, &format!("{good}/wrong"), 1, "coordinators by --url");
+    assert_output(
         dir,
         &format!("{good} --counter local-p0"),
         1,
         "omit --counter",
     );
-    tells(dir, "restore --from good --data-dir data", 0, "7 items");
+    assert_output(dir, "restore --from good --data-dir data", 0, "7 items");
 }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::backup::{shell, tells};
+use super::backup::{assert_output, shell};
 use crate::api::meters::{post, reading};
 use crate::api::reading_list::listed;
 use crate::node::{Node, items};
@@ -35,7 +35,7 @@ async fn backed_up(dir: &Path, flags: &[&str]) -> Node {
 
 fn back_up(dir: &Path, node: &Node) -> String {
     let command = format!("backup --url {} --to backup", node.url());
-    tells(dir, &command, 0, "1200 readings")
+    assert_output(dir, &command, 0, "1200 readings")
 }
 
 fn file_named(dir: &Path, prefix: &str) -> PathBuf {
@@ -69,7 +69,7 @@ async fn damage_in_any_block_is_refused_by_name_and_fetched_again() {
     let in_blocks = (10..length(&run)).step_by(BLOCK_BYTES);
     for offset in in_blocks.chain([5, length(&run) - 100]) {
         let intact = flip(&run, offset);
-        let told = tells(dir, "restore --from backup --data-dir new", 1, &name);
+        let told = assert_output(dir, "restore --from backup --data-dir new", 1, &name);
         assert!(told.contains("headcount salvage"), "{told}");
         assert!(!dir.join("new").exists());
         back_up(dir, &node);
@@ -77,7 +77,7 @@ async fn damage_in_any_block_is_refused_by_name_and_fetched_again() {
     }
     assert!(back_up(dir, &node).contains("400 items and 1200 readings of 2 tenants"));
     shell(dir, &format!("rm {name}"));
-    tells(dir, "restore --from backup --data-dir new", 1, "salvage");
+    assert_output(dir, "restore --from backup --data-dir new", 1, "salvage");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -92,34 +92,34 @@ async fn the_small_files_of_a_partition_are_repaired_too() {
         flip(&file, length(&file) / 2);
         let name = format!("backup/p1of2/{prefix}");
         let restore = format!("restore --from backup --data-dir restored-{prefix}");
-        tells(dir, &restore, 1, &name);
-        tells(dir, "verify --data-dir backup", 1, &name);
+        assert_output(dir, &restore, 1, &name);
+        assert_output(dir, "verify --data-dir backup", 1, &name);
         let salvage = format!("salvage --data-dir backup --to salvaged-{prefix}");
-        tells(dir, &salvage, 0, "serve --partitions 2");
+        assert_output(dir, &salvage, 0, "serve --partitions 2");
         let to_cluster = format!(
             "restore --from salvaged-{prefix} --data-dir c1-{prefix} --name c1 --counters c1 \
              --replicas 1"
         );
-        tells(
+        assert_output(
             dir,
             &to_cluster,
             0,
             "400 items and 1200 readings in 2 partitions",
         );
         back_up(dir, &node);
-        tells(dir, &restore, 0, "1200 readings");
+        assert_output(dir, &restore, 0, "1200 readings");
     }
-    tells(dir, "verify --data-dir backup", 0, "2 of 2 partitions");
+    assert_output(dir, "verify --data-dir backup", 0, "2 of 2 partitions");
     let other = Node::start(&["--partitions", "2"]);
-    tells(
+    assert_output(
         dir,
         &format!("backup --url {} --to mixed", other.url()),
         0,
         "",
     );
     shell(dir, "rm -r mixed/p1of2; cp -R backup/p1of2 mixed");
-    tells(dir, "verify --data-dir mixed", 1, "another service");
-    tells(
+    assert_output(dir, "verify --data-dir mixed", 1, "another service");
+    assert_output(
         dir,
         "salvage --data-dir backup/p1of2 --to part",
         1,
@@ -153,11 +153,11 @@ async fn salvage_reports_the_readings_that_are_left_and_the_tenants_that_lost_an
         dir.path(),
         backed_up(dir.path(), &["--partitions", "1"]).await,
     );
-    tells(dir, "restore --from backup --data-dir data", 0, "");
+    assert_output(dir, "restore --from backup --data-dir data", 0, "");
     let (run, mut losses) = (file_named(&dir.join("data"), "run-"), Vec::new());
     for percent in [20, 40, 50, 60, 85] {
         let intact = flip(&run, length(&run) * percent / 100);
-        let report = tells(
+        let report = assert_output(
             dir,
             &format!("salvage --data-dir data --to {percent}"),
             0,
@@ -185,28 +185,28 @@ async fn a_directory_and_a_single_file_are_verified_and_salvaged() {
         &format!("'{program}' backup --url {} --to - > file", node.url()),
     );
     shell(dir, "head -c -3 file > cut");
-    tells(dir, "verify --data-dir cut", 1, "truncated");
+    assert_output(dir, "verify --data-dir cut", 1, "truncated");
     let run = file_named(&dir.join("backup"), "run-");
     for (backup, file) in [("backup", run), ("file", dir.join("file"))] {
         let verify = format!("verify --data-dir {backup}");
-        tells(dir, &verify, 0, "400 items: all counts agree");
+        assert_output(dir, &verify, 0, "400 items: all counts agree");
         flip(&file, length(&file) / 2);
-        tells(dir, &verify, 1, "1 place is damaged");
+        assert_output(dir, &verify, 1, "1 place is damaged");
         let to = format!("of-{backup}");
-        tells(
+        assert_output(
             dir,
             &format!("restore --from {backup} --data-dir {to}"),
             1,
             "headcount salvage",
         );
-        let report = tells(
+        let report = assert_output(
             dir,
             &format!("salvage --data-dir {backup} --to {to}"),
             0,
             "400 items",
         );
         assert!(check_report(&report, &dir.join(&to)).await > 0);
-        tells(
+        assert_output(
             dir,
             &format!("verify --data-dir {to}"),
             0,

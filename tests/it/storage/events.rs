@@ -11,7 +11,7 @@ use serde_json::json;
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 
-use super::backup::{shell, tells};
+use super::backup::{assert_output, shell};
 use crate::node::{ApiResponse, Node, items};
 use headcount_store::origin;
 
@@ -59,7 +59,7 @@ async fn serve_fixture(data_dir: &Path) -> Node {
 async fn events_are_backed_up_and_restored() {
     let dir = fixture();
     let dir = dir.path();
-    tells(
+    assert_output(
         dir,
         "verify --data-dir folder",
         0,
@@ -67,10 +67,10 @@ async fn events_are_backed_up_and_restored() {
     );
     let node = serve_fixture(&dir.join("folder")).await;
     let back_up = format!("backup --url {} --to new", node.url());
-    tells(dir, &back_up, 0, ": 515 items of 1 tenants");
+    assert_output(dir, &back_up, 0, ": 515 items of 1 tenants");
     for (from, to) in [("new", "a"), ("whole.backup", "b")] {
         let restore = format!("restore --from {from} --data-dir {to}");
-        tells(dir, &restore, 0, "Restored 515 items of 1 tenants");
+        assert_output(dir, &restore, 0, "Restored 515 items of 1 tenants");
         serve_fixture(&dir.join(to)).await;
     }
 }
@@ -81,7 +81,7 @@ async fn a_stopped_service_with_one_more_event_of_a_known_id_is_another_history(
     let dir = fixture();
     let restore = |to: &str| {
         let restore = format!("restore --from folder --data-dir {to}");
-        tells(dir.path(), &restore, 0, "Restored 515 items");
+        assert_output(dir.path(), &restore, 0, "Restored 515 items");
         let (_, origin) = origin::of_dir(&dir.path().join(to)).expect("read");
         origin
             .and_then(|origin| origin.restored)
@@ -101,7 +101,7 @@ async fn events_follow_their_ids_into_other_partitions() {
     let dir = fixture();
     for (from, into) in [("folder", "3"), ("3", "2")] {
         let divide = format!("repartition --data-dir {from} --into {into} --to {into}");
-        tells(dir.path(), &divide, 0, "has all 515 items");
+        assert_output(dir.path(), &divide, 0, "has all 515 items");
         let mut node = serve_fixture(&dir.path().join(into)).await;
         post(&node, 1, 0..400).await;
         assert_eq!(usage(&node, "distinct").await[0], 400);
@@ -118,15 +118,15 @@ async fn salvage_restores_items_from_their_events() {
     // The fourth block after the header has only ids.
     bytes[4 * 4096 + 20] ^= 1;
     fs::write(run, bytes).expect("written");
-    tells(
+    assert_output(
         dir,
         "verify --data-dir folder",
         1,
         " of 500 items cannot be read",
     );
     let told = "from their events.\nnew has 515 items of 1 tenants; nothing is missing. Start";
-    tells(dir, "salvage --data-dir folder --to new", 0, told);
-    tells(dir, "verify --data-dir new", 0, "all counts agree");
+    assert_output(dir, "salvage --data-dir folder --to new", 0, told);
+    assert_output(dir, "verify --data-dir new", 0, "all counts agree");
     serve_fixture(&dir.join("new")).await;
 }
 
@@ -154,7 +154,7 @@ async fn acknowledged_events_survive_kills_with_their_ids() {
         node.kill();
         assert!(first.1, "acknowledged");
         let others = posts.join_all().await;
-        tells(
+        assert_output(
             node.data_dir(),
             "verify --data-dir .",
             0,

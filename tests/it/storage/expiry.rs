@@ -7,7 +7,7 @@ use std::path::Path;
 
 use tempfile::TempDir;
 
-use super::backup::{shell, tells};
+use super::backup::{assert_output, shell};
 use crate::api::meters::{post, reading};
 use crate::api::reading_list::listed;
 use crate::expiring::{HORIZON, KEPT, SUM, TEXTS, late_retries, old_and_kept, sum_paths};
@@ -32,7 +32,7 @@ fn start(dir: &Path, name: &str) -> Node {
 #[track_caller]
 fn run(node: &Node, command: &str, code: i32, text: &str) {
     let dir = node.data_dir().parent().expect("a parent");
-    tells(dir, &format!("{command} --url {}", node.url()), code, text);
+    assert_output(dir, &format!("{command} --url {}", node.url()), code, text);
 }
 
 #[track_caller]
@@ -74,17 +74,17 @@ async fn every_copy_has_the_horizon_and_the_stubs() {
     run(&node, "backup --to backup", 0, "");
     assert_eq!(texts_in(&dir.join("backup"), &TEXTS), KEPT);
     node.kill();
-    let original = tells(dir, "verify --data-dir backup", 0, SHOWN);
+    let original = assert_output(dir, "verify --data-dir backup", 0, SHOWN);
     for (command, name) in [
         ("restore --from backup --data-dir", "restored"),
         ("restore --from data --data-dir", "copied"),
         ("salvage --data-dir backup --to", "salvaged"),
         ("repartition --data-dir data --into 3 --to", "divided"),
     ] {
-        let output = tells(dir, &format!("{command} {name}"), 0, "");
+        let output = assert_output(dir, &format!("{command} {name}"), 0, "");
         assert!(!output.contains("losses"), "{output}");
         assert_purged(&start(dir, name)).await;
-        let copy = tells(dir, &format!("verify --data-dir {name}"), 0, SHOWN);
+        let copy = assert_output(dir, &format!("verify --data-dir {name}"), 0, SHOWN);
         assert_eq!(checksum(&copy), checksum(&original), "{name}");
         assert!(!copy.contains("only some"), "{copy}");
     }
@@ -105,18 +105,21 @@ async fn a_horizon_in_only_some_partitions_holds_and_is_completed() {
             &format!("rm -r torn/{partition}; cp -a later/{partition} torn"),
         );
     }
-    tells(dir, "restore --from torn --data-dir mixed", 0, "");
-    tells(
+    assert_output(dir, "restore --from torn --data-dir mixed", 0, "");
+    assert_output(
         dir,
         "verify --data-dir mixed",
         0,
         &format!("expire --before {HORIZON}"),
     );
-    let whole = tells(dir, "verify --data-dir later", 0, SHOWN);
+    let whole = assert_output(dir, "verify --data-dir later", 0, SHOWN);
     for count in [1, 2] {
         let command = format!("repartition --data-dir mixed --into {count} --to in-{count}");
-        assert_eq!(checksum(&tells(dir, &command, 0, SHOWN)), checksum(&whole));
-        let verified = tells(dir, &format!("verify --data-dir in-{count}"), 0, "");
+        assert_eq!(
+            checksum(&assert_output(dir, &command, 0, SHOWN)),
+            checksum(&whole)
+        );
+        let verified = assert_output(dir, &format!("verify --data-dir in-{count}"), 0, "");
         assert_eq!(verified.matches(SHOWN).count(), count, "{verified}");
         assert_purged(&start(dir, &format!("in-{count}"))).await;
     }
@@ -143,20 +146,20 @@ async fn a_salvage_that_loses_the_key_of_the_horizon_still_refuses_old_periods()
             fs::write(file.path(), bytes).expect("written");
         }
     }
-    tells(dir, "verify --data-dir data", 1, "horizon");
-    tells(
+    assert_output(dir, "verify --data-dir data", 1, "horizon");
+    assert_output(
         dir,
         "salvage --data-dir data --to salvaged",
         0,
         "Repeat `headcount expire`",
     );
-    tells(dir, "verify --data-dir salvaged", 0, SHOWN);
+    assert_output(dir, "verify --data-dir salvaged", 0, SHOWN);
     let mut salvaged = start(dir, "salvaged");
     assert_expired(&salvaged).await;
     expire(&salvaged, 0, "");
     assert_purged(&salvaged).await;
     salvaged.kill();
-    tells(dir, "verify --data-dir salvaged", 0, SHOWN);
+    assert_output(dir, "verify --data-dir salvaged", 0, SHOWN);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -181,5 +184,5 @@ async fn an_expiry_that_lacks_space_holds_and_is_finished_later() {
     expire(&node, 0, "");
     assert_purged(&node).await;
     node.kill();
-    tells(disk.path(), "verify --data-dir data", 0, SHOWN);
+    assert_output(disk.path(), "verify --data-dir data", 0, SHOWN);
 }

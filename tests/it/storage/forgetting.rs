@@ -5,7 +5,7 @@
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::backup::{shell, tells};
+use super::backup::{assert_output, shell};
 use crate::api::meters::{measures, post, reading};
 use crate::api::reading_list::listed;
 use crate::node::{ApiResponse, Node};
@@ -54,7 +54,7 @@ async fn answers(node: &Node, tenant: &str) -> (Value, Vec<Value>) {
 
 fn purge(node: &Node, code: i32, text: &str) -> String {
     let line = format!("purge --readings --url {}", node.url());
-    tells(node.data_dir(), &line, code, text)
+    assert_output(node.data_dir(), &line, code, text)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -62,7 +62,8 @@ async fn purged_texts_are_in_no_file_and_no_later_backup() {
     let temporary = TempDir::new().expect("made");
     let dir = temporary.path();
     let mut node = Node::start_in(&dir.join("data"), &["--partitions", "2"]);
-    let run = |line: &str, text| tells(dir, &format!("{line} --url {}", node.url()), 0, text);
+    let run =
+        |line: &str, text| assert_output(dir, &format!("{line} --url {}", node.url()), 0, text);
     let found = |name| texts_in(&dir.join(name), &TEXTS);
     post_people(&node).await;
     run("backup --to old", "");
@@ -70,8 +71,8 @@ async fn purged_texts_are_in_no_file_and_no_later_backup() {
     run("backup --to old", "");
     run("purge", "may remain on disk");
     assert_eq!([found("data"), found("old")], [TEXTS; 2]);
-    tells(dir, "restore --from old --data-dir restored", 0, "");
-    tells(dir, "salvage --data-dir old --to salvaged", 0, "");
+    assert_output(dir, "restore --from old --data-dir restored", 0, "");
+    assert_output(dir, "salvage --data-dir old --to salvaged", 0, "");
 
     let before = answers(&node, "a").await;
     purge(&node, 0, "voided readings");
@@ -86,7 +87,7 @@ async fn purged_texts_are_in_no_file_and_no_later_backup() {
         assert_eq!(found(name), KEPT, "{name}");
         assert_eq!(answers(&node, "a").await, before, "{name}");
         node.kill();
-        tells(dir, &format!("verify --data-dir {name}"), 0, "agree");
+        assert_output(dir, &format!("verify --data-dir {name}"), 0, "agree");
     }
 }
 
@@ -147,7 +148,7 @@ async fn a_purge_names_the_space_that_it_lacks_while_posts_continue() {
     let refusal = purge(&node, 1, "it lacks about ");
     post(&node, "/readings", reading("b", 1, 2, 1, "small")).await;
     assert_eq!(texts_in(node.data_dir(), &TEXTS), TEXTS);
-    tells(disk.path(), &format!("purge --url {}", node.url()), 0, "");
+    assert_output(disk.path(), &format!("purge --url {}", node.url()), 0, "");
 
     let mut words = refusal.split(' ').skip_while(|word| *word != "about");
     let lacking: u64 = words.nth(1).expect("a word").parse().expect("a number");

@@ -11,7 +11,7 @@ use reqwest::{Method, StatusCode};
 use serde_json::json;
 use tempfile::TempDir;
 
-use super::backup::{shell, tells};
+use super::backup::{assert_output, shell};
 use crate::node::{ApiResponse, Node, items, run};
 use headcount_testkit::small_disk::SmallDisk;
 use headcount_testkit::wait;
@@ -163,7 +163,7 @@ impl Small {
 
     /// Runs a command against the service. Another program then takes all free space.
     #[track_caller]
-    fn tells(&self, command: &str, code: i32, text: &str) -> String {
+    fn assert_output(&self, command: &str, code: i32, text: &str) -> String {
         let told = self.tells_only(command, code, text);
         self.disk.fill();
         told
@@ -172,7 +172,7 @@ impl Small {
     #[track_caller]
     fn tells_only(&self, command: &str, code: i32, text: &str) -> String {
         let command = format!("{command} --url {}", self.node.url());
-        tells(self.dir.path(), &command, code, text)
+        assert_output(self.dir.path(), &command, code, text)
     }
 
     /// Restarts after `kill -9` or a clean stop, each without free space.
@@ -189,11 +189,11 @@ impl Small {
 
     /// Continues the backup, and starts a service from it.
     fn restored(&mut self) -> Node {
-        self.tells("backup --to backup", 0, "Backed up");
+        self.assert_output("backup --to backup", 0, "Backed up");
         self.restores += 1;
         let to = format!("restored-{}", self.restores);
         let restore = format!("restore --from backup --data-dir {to}");
-        tells(self.dir.path(), &restore, 0, "Restored");
+        assert_output(self.dir.path(), &restore, 0, "Restored");
         Node::start_in(&self.dir.path().join(to), &self.flags)
     }
 }
@@ -213,11 +213,11 @@ async fn a_service_that_filled_its_disk_is_backed_up_erases_purges_and_goes_on()
         let restored = small.restored();
         assert_eq!(restored.count("full").await, counted);
         let usage = "usage keep --from 2025-05-01 --to 2025-05-02";
-        let expected = small.tells(usage, 0, "1,000");
+        let expected = small.assert_output(usage, 0, "1,000");
         let usage = format!("{usage} --url {}", restored.url());
-        tells(small.dir.path(), &usage, 0, &expected);
+        assert_output(small.dir.path(), &usage, 0, &expected);
 
-        small.tells("erase full --yes", 0, "");
+        small.assert_output("erase full --yes", 0, "");
         small.tells_only("purge", 0, "Purged");
         small.disk.free();
         wait_until_ready(&small.node).await;
@@ -241,7 +241,7 @@ async fn erasures_and_backups_need_no_free_byte_and_outlast_restarts() {
     small.disk.fill();
     let counted = small.fill().await;
     for (tenant, is_killed) in [("a", true), ("b", false), ("c", true)] {
-        small.tells(&format!("erase {tenant} --yes"), 0, "");
+        small.assert_output(&format!("erase {tenant} --yes"), 0, "");
         small.restart(is_killed);
         let restored = small.restored();
         for node in [&small.node, &restored] {
@@ -249,9 +249,9 @@ async fn erasures_and_backups_need_no_free_byte_and_outlast_restarts() {
             assert_eq!(node.count("full").await, counted);
         }
     }
-    small.tells("erase full --yes", 0, "");
+    small.assert_output("erase full --yes", 0, "");
     small.restart(true);
-    small.tells("purge", 0, "Purged");
+    small.assert_output("purge", 0, "Purged");
     small.restart(true);
     assert_eq!(small.restored().count("keep").await, 500);
     assert_eq!(small.node.count("full").await, 0);
@@ -289,7 +289,7 @@ async fn a_purge_names_the_bytes_that_it_lacks() {
     }
     // A clean stop writes both tenants into one run, and leaves the reserve to the other program.
     small.restart(false);
-    small.tells("erase gone --yes", 0, "");
+    small.assert_output("erase gone --yes", 0, "");
     let told = small.tells_only("purge", 1, "free that much on its disk");
     let reopen = "erase gone --reopen --yes --retry-for-s 0s";
     small.tells_only(reopen, 1, "it lacks about");
@@ -301,7 +301,7 @@ async fn a_purge_names_the_bytes_that_it_lacks() {
     let lacking: u64 = lacking.expect("a number");
     assert!(lacking < 16 * POST_ITEMS * 14, "{told}");
     small.disk.free_bytes(lacking);
-    small.tells("purge", 0, "Purged");
+    small.assert_output("purge", 0, "Purged");
     assert_eq!(small.node.count("keep").await, 16 * POST_ITEMS);
 }
 
@@ -324,7 +324,7 @@ async fn a_purge_completes_an_erasure_that_only_one_partition_had_room_for() {
     }
     small.disk.fill();
     small.node = Node::start_in(&small.disk.path().join("data"), &small.flags);
-    small.tells("erase gone --yes --retry-for-s 0s", 1, "has no room");
+    small.assert_output("erase gone --yes --retry-for-s 0s", 1, "has no room");
     small.tells_only("purge --retry-for-s 30s", 0, "Purged");
     assert_eq!(small.node.count("gone").await, 0);
     assert_eq!(small.node.count("keep").await, 99);
@@ -348,7 +348,7 @@ async fn a_backup_or_a_restore_to_a_full_disk_changes_nothing() {
         let (node, dir) = (Node::start(&["--partitions", partitions]), disk.path());
         let backup = format!("backup --url {} --to backup", node.url());
         assert_eq!(node.post(&items("asd", 0, 1_000)).await.status, 200);
-        tells(dir, &backup, 0, "Backed up");
+        assert_output(dir, &backup, 0, "Backed up");
         assert_eq!(node.post(&items("asd", 0, 30_000)).await.status, 200);
         let restore = "restore --from backup --data-dir data";
         for free in [0, 4_096, 16_384, 100_000] {
@@ -356,13 +356,13 @@ async fn a_backup_or_a_restore_to_a_full_disk_changes_nothing() {
             disk.free_bytes(free);
             let before = tree(dir);
             for command in [&backup, restore] {
-                let told = tells(dir, command, 1, "free some space on that disk");
+                let told = assert_output(dir, command, 1, "free some space on that disk");
                 assert_eq!(tree(dir), before, "{told}");
             }
         }
         disk.free();
-        tells(dir, restore, 0, "Restored 1000 items");
-        tells(dir, &backup, 0, "30000 items");
+        assert_output(dir, restore, 0, "Restored 1000 items");
+        assert_output(dir, &backup, 0, "30000 items");
     }
 }
 
@@ -384,7 +384,7 @@ async fn directories_of_releases_are_read_on_a_full_disk_and_need_little_for_the
         let has_events = fixture != "66e5c767";
         if has_events {
             let serve = "serve --data-dir data --partitions auto --listen 127.0.0.1:0";
-            tells(disk.path(), serve, 1, "Nothing was changed");
+            assert_output(disk.path(), serve, 1, "Nothing was changed");
             disk.free_bytes(128 << 10);
         }
         let node = Node::start_in(&disk.path().join("data"), &flags);
@@ -398,13 +398,13 @@ async fn directories_of_releases_are_read_on_a_full_disk_and_need_little_for_the
         };
         assert_eq!(small.node.count("asd").await, count);
         if !has_events {
-            small.tells("backup --to backup", 1, "free some space");
+            small.assert_output("backup --to backup", 1, "free some space");
         }
         small.disk.free_bytes(1 << 20);
         assert_eq!(small.restored().count("asd").await, count);
         small.disk.free_bytes(1 << 20);
         small.tells_only("erase asd --yes", 0, "");
-        small.tells("purge", 0, "Purged");
+        small.assert_output("purge", 0, "Purged");
         assert_eq!(small.restored().count("asd").await, 0);
     }
 }

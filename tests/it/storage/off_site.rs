@@ -8,7 +8,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use super::backup::{shell, tells};
+use super::backup::{assert_output, shell};
 use crate::node::{Node, items, run};
 use headcount_runtime::clock::now_ms;
 use headcount_testkit::docs;
@@ -114,7 +114,7 @@ async fn only_a_complete_backup_is_the_last_one_and_a_restart_keeps_its_time() {
     node.post(&items("asd", 0, 100)).await;
     let back_up = |node: &Node, rest: &str, code| {
         let command = format!("backup --url {} {rest}", node.url());
-        tells(dir.path(), &command, code, "");
+        assert_output(dir.path(), &command, code, "");
     };
     back_up(&node, "--to one --counter local-p0", 0);
     assert_eq!(last_backup_ms(&node).await, None);
@@ -132,7 +132,7 @@ async fn only_a_complete_backup_is_the_last_one_and_a_restart_keeps_its_time() {
     back_up(&node, "--to all", 0);
     node.kill_and_restart(&flags);
     assert!(last_backup_ms(&node).await > first);
-    tells(dir.path(), "restore --from all --data-dir new", 0, "");
+    assert_output(dir.path(), "restore --from all --data-dir new", 0, "");
     let restored = Node::start_in(&dir.path().join("new"), &flags);
     assert!(last_backup_ms(&restored).await > first);
 }
@@ -143,7 +143,7 @@ async fn a_directory_that_succeeds_another_keeps_the_time_of_the_last_backup() {
     let dir = dir.path();
     let mut node = Node::start_in(&dir.join("data"), &[]);
     node.post(&items("asd", 0, 100)).await;
-    tells(dir, &format!("backup --url {} --to all", node.url()), 0, "");
+    assert_output(dir, &format!("backup --url {} --to all", node.url()), 0, "");
     let at_ms = last_backup_ms(&node).await.expect("a time");
     node.kill();
     for command in [
@@ -151,13 +151,13 @@ async fn a_directory_that_succeeds_another_keeps_the_time_of_the_last_backup() {
         "repartition --data-dir data --into 2 --to new",
         "salvage --data-dir data --to new",
     ] {
-        tells(dir, command, 0, "");
+        assert_output(dir, command, 0, "");
         let mut successor = Node::start_in(&dir.join("new"), &["--partitions", "auto"]);
         assert_eq!(last_backup_ms(&successor).await, Some(at_ms), "{command}");
         successor.kill();
         shell(dir, "rm -r new");
     }
-    tells(dir, "restore --from data --data-dir c1 --name c1", 0, "");
+    assert_output(dir, "restore --from data --data-dir c1 --name c1", 0, "");
     shell(dir, &format!("test -e c1/.last-backup-{at_ms}"));
 }
 
@@ -179,12 +179,12 @@ async fn a_url_is_refused_wherever_a_path_is_meant() {
         "man",
     ] {
         for url in ["s3://bucket/x", "file:///x", "https://ann:sesame@host/x"] {
-            let told = tells(dir, &format!("{command} {url}"), 2, "not a URL");
+            let told = assert_output(dir, &format!("{command} {url}"), 2, "not a URL");
             assert!(!told.contains("sesame"), "{told}");
         }
     }
     assert_eq!(fs::read_dir(dir).expect("listed").count(), 0);
-    tells(dir, &format!("{back_up} at-12:00"), 0, "Backed up");
-    tells(dir, &format!("{back_up} ./s3://bucket/x"), 0, "Backed up");
-    tells(dir, "restore --from ./s3:/bucket/x --data-dir d", 0, "");
+    assert_output(dir, &format!("{back_up} at-12:00"), 0, "Backed up");
+    assert_output(dir, &format!("{back_up} ./s3://bucket/x"), 0, "Backed up");
+    assert_output(dir, "restore --from ./s3:/bucket/x --data-dir d", 0, "");
 }

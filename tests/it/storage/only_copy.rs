@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use super::backup::{shell, tells};
+use super::backup::{assert_output, shell};
 use crate::kinds::{self, Change, bill};
 use crate::node::{Node, client_builder, items};
 
@@ -24,7 +24,7 @@ async fn keeps_the_only_copy(change: &Change, slip: Slip, partitions: &str) {
     let start = |name: &str| Node::start_in(&dir.path().join(name), &flags);
     let back_up = |node: &Node, to: &str, code, text| {
         let command = format!("backup --url {} --to {to}", node.url());
-        tells(dir.path(), &command, code, text)
+        assert_output(dir.path(), &command, code, text)
     };
     let mut node = start("data");
     kinds::post_base(&http, node.url()).await;
@@ -66,7 +66,7 @@ async fn keeps_the_only_copy(change: &Change, slip: Slip, partitions: &str) {
 
 fn restore(dir: &Path, to: &str) {
     let command = format!("restore --from nightly --data-dir {to}");
-    tells(dir, &command, 0, "Restored");
+    assert_output(dir, &command, 0, "Restored");
 }
 
 #[tokio::test(flavor = "multi_thread")]

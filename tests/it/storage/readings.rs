@@ -5,7 +5,7 @@
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::backup::{shell, tells};
+use super::backup::{assert_output, shell};
 use crate::api::meters::{measures, post, reading};
 use crate::api::reading_list::listed;
 use crate::node::{Node, items};
@@ -15,8 +15,9 @@ async fn meters_survive_every_tool_and_go_with_their_tenant() {
     let (dir, auto) = (TempDir::new().expect("made"), ["--partitions", "auto"]);
     let start = |name: &str| Node::start_in(&dir.path().join(name), &auto);
     let mut node = Node::start_in(&dir.path().join("data"), &["--partitions", "2"]);
-    let run =
-        |node: &Node, line: &str| tells(dir.path(), &format!("{line} --url {}", node.url()), 0, "");
+    let run = |node: &Node, line: &str| {
+        assert_output(dir.path(), &format!("{line} --url {}", node.url()), 0, "")
+    };
     let all = (0..200).flat_map(|id| {
         [
             reading("a", id, 2, id, "s"),
@@ -41,7 +42,7 @@ async fn meters_survive_every_tool_and_go_with_their_tenant() {
         ("repartition --data-dir data --to one --into 1", ""),
         ("salvage --data-dir one --to salvaged", "nothing is missing"),
     ] {
-        tells(dir.path(), line, 0, said);
+        assert_output(dir.path(), line, 0, said);
     }
     for name in ["restored", "one", "salvaged", "data"] {
         let mut node = start(name);
@@ -57,7 +58,7 @@ async fn meters_survive_every_tool_and_go_with_their_tenant() {
         run(&node, "purge");
         node.kill();
         shell(dir.path(), &format!("! grep -rq secret {name}"));
-        tells(
+        assert_output(
             dir.path(),
             &format!("verify --data-dir {name}"),
             0,

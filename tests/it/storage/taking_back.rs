@@ -8,7 +8,7 @@ use std::path::Path;
 use reqwest::Method;
 use tempfile::TempDir;
 
-use super::backup::{shell, tells};
+use super::backup::{assert_output, shell};
 use crate::node::{ApiResponse, Node, items};
 use headcount_store::origin;
 
@@ -49,17 +49,17 @@ async fn voids_and_marks_are_backed_up_and_restored() {
     let dir = fixture();
     let dir = dir.path();
     let told = "1 tenants, 390 items: all counts agree\nNot counted: 120 voided ids, 2 erased";
-    tells(dir, "verify --data-dir folder", 0, told);
+    assert_output(dir, "verify --data-dir folder", 0, told);
     let restore = |from: &str| {
         let restore = format!("restore --from {from} --data-dir of-{from}");
-        tells(dir, &restore, 0, "Restored 390 items of 1 tenants");
+        assert_output(dir, &restore, 0, "Restored 390 items of 1 tenants");
         dir.join(format!("of-{from}"))
     };
     serve_fixture(&restore("whole.backup")).await;
     let node = serve_fixture(&restore("folder")).await;
     // The second backup replaces the first, which has more keys.
     for command in ["backup --to new", "purge", "backup --to new"] {
-        tells(dir, &format!("{command} --url {}", node.url()), 0, "");
+        assert_output(dir, &format!("{command} --url {}", node.url()), 0, "");
     }
     serve_fixture(&restore("new")).await;
 }
@@ -69,7 +69,7 @@ async fn a_smaller_store_replaces_the_backup_of_another_only_with_all_its_batche
     let dir = TempDir::new().expect("made");
     let dir = dir.path();
     let back_up = |node: &Node, code, told| {
-        tells(
+        assert_output(
             dir,
             &format!("backup --url {} --to set", node.url()),
             code,
@@ -80,7 +80,7 @@ async fn a_smaller_store_replaces_the_backup_of_another_only_with_all_its_batche
     for (tenant, to) in [("gone", "old"), ("asd", "new")] {
         first.post(&items(tenant, 0, 100)).await;
         back_up(&first, 0, "Backed up");
-        tells(dir, &format!("restore --from set --data-dir {to}"), 0, "");
+        assert_output(dir, &format!("restore --from set --data-dir {to}"), 0, "");
     }
     for (from, code, told) in [
         ("old", 1, "changes that the service lacks"),
@@ -88,7 +88,7 @@ async fn a_smaller_store_replaces_the_backup_of_another_only_with_all_its_batche
     ] {
         let node = serve(&dir.join(from));
         ask(&node, Method::DELETE, "/tenants/gone").await;
-        tells(dir, &format!("purge --url {}", node.url()), 0, "");
+        assert_output(dir, &format!("purge --url {}", node.url()), 0, "");
         back_up(&node, code, told);
     }
 }
@@ -99,7 +99,7 @@ async fn a_stopped_service_with_as_many_but_other_keys_is_another_history() {
     let dir = fixture();
     let restore = |to: &str| {
         let restore = format!("restore --from folder --data-dir {to}");
-        tells(dir.path(), &restore, 0, "Restored");
+        assert_output(dir.path(), &restore, 0, "Restored");
         let (_, origin) = origin::of_dir(&dir.path().join(to)).expect("read");
         origin
             .and_then(|origin| origin.restored)
@@ -119,7 +119,7 @@ async fn a_stopped_service_with_as_many_but_other_keys_is_another_history() {
 async fn voids_follow_their_ids_and_a_mark_in_any_partition_reaches_all_new_ones() {
     let dir = fixture();
     let dir = dir.path();
-    tells(
+    assert_output(
         dir,
         "repartition --data-dir folder --into 2 --to 2",
         0,
@@ -134,13 +134,13 @@ async fn voids_follow_their_ids_and_a_mark_in_any_partition_reaches_all_new_ones
     ask(&node, Method::DELETE, "/tenants/half").await;
     node.kill();
     shell(dir, "rm -r 2/p0of2; mv before 2/p0of2");
-    tells(
+    assert_output(
         dir,
         "repartition --data-dir 2 --into 3 --to 3",
         0,
         "has all 390 items",
     );
-    let told = tells(dir, "verify --data-dir 3", 0, "intact: 390 items");
+    let told = assert_output(dir, "verify --data-dir 3", 0, "intact: 390 items");
     assert_eq!(told.matches(", 3 erased tenants").count(), 3, "{told}");
     assert_erased(&serve_fixture(&dir.join("3")).await, "half").await;
     // A start completes it too.
@@ -152,7 +152,7 @@ fn salvage_warns_that_lost_voids_bring_items_back() {
     const WARNING: &str = "their items then count again";
     let dir = fixture();
     let dir = dir.path();
-    let told = tells(
+    let told = assert_output(
         dir,
         "salvage --data-dir folder --to a",
         0,
@@ -164,14 +164,14 @@ fn salvage_warns_that_lost_voids_bring_items_back() {
     let mut bytes = fs::read(&run).expect("read");
     bytes[4096 + 20] ^= 1;
     fs::write(run, bytes).expect("written");
-    tells(
+    assert_output(
         dir,
         "verify --data-dir folder",
         1,
         "101 keys, erasures among them",
     );
-    tells(dir, "salvage --data-dir folder --to b", 0, WARNING);
-    tells(
+    assert_output(dir, "salvage --data-dir folder --to b", 0, WARNING);
+    assert_output(
         dir,
         "verify --data-dir b",
         0,

@@ -7,7 +7,7 @@ use std::path::Path;
 use reqwest::Method;
 use tempfile::TempDir;
 
-use super::backup::tells;
+use super::backup::assert_output;
 use crate::node::{ApiResponse, Node, headcount, items};
 use headcount_testkit::process::Process;
 use headcount_testkit::wait;
@@ -70,7 +70,7 @@ fn finish(mut backup: Process) {
 async fn restored(dir: &Path, told: &str) -> u64 {
     let data = TempDir::new_in(dir).expect("made");
     let restore = format!("restore --from all --data-dir {}", data.path().display());
-    assert!(!tells(dir, &restore, 0, told).contains("warning"));
+    assert!(!assert_output(dir, &restore, 0, told).contains("warning"));
     Node::start_in(data.path(), &TWO).count("asd").await
 }
 
@@ -91,7 +91,7 @@ async fn a_reopening_during_a_backup_leaves_one_life_of_the_tenant() {
     start_over(&node, 50_000).await;
     for from in ["all", "all/p0of2"] {
         let early = format!("restore --from {from} --data-dir early");
-        tells(dir.path(), &early, 1, "a backup is being made there");
+        assert_output(dir.path(), &early, 1, "a backup is being made there");
     }
     finish(backup);
     let told = "Later voids, erasures and reopenings are undone";
@@ -124,7 +124,7 @@ async fn a_backup_that_is_killed_before_its_partitions_fit_is_restored_with_a_wa
     wait::until_blocking("a repeat", || torn.exists().then_some(()).ok_or(()));
     backup.kill();
     let warning = "a tenant was reopened while it ran";
-    tells(dir, "restore --from all --data-dir torn", 0, warning);
-    tells(dir, &format!("backup --to all --url {}", node.url()), 0, "");
+    assert_output(dir, "restore --from all --data-dir torn", 0, warning);
+    assert_output(dir, &format!("backup --to all --url {}", node.url()), 0, "");
     assert_eq!(restored(dir, "Restored 300100 items").await, 100);
 }

@@ -10,7 +10,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::backup::{shell, tells};
+use super::backup::{assert_output, shell};
 use crate::api::meters::post;
 use crate::node::{ApiResponse, Node, items};
 use headcount_model::Decimal;
@@ -112,7 +112,7 @@ impl Upgraded {
 
     fn run(&self, command: &str) {
         let command = format!("{command} --url {}", self.node.url());
-        tells(self.dir.path(), &command, 0, "");
+        assert_output(self.dir.path(), &command, 0, "");
     }
 
     /// Asserts the contents now, and after `kill -9`, and that a recount agrees.
@@ -120,7 +120,7 @@ impl Upgraded {
         assert_has(&self.node, contents).await;
         self.node.kill();
         let verify = format!("verify --data-dir {}", self.node.data_dir().display());
-        tells(self.dir.path(), &verify, 0, "all counts agree");
+        assert_output(self.dir.path(), &verify, 0, "all counts agree");
         self.node.kill_and_restart(&AUTO);
         assert_has(&self.node, contents).await;
     }
@@ -146,7 +146,7 @@ impl Upgraded {
 fn restored(dir: &Path, backup: &str) -> Node {
     shell(dir, &format!("rm -rf of-{backup}"));
     let restore = format!("restore --from {backup} --data-dir of-{backup}");
-    tells(dir, &restore, 0, "Restored");
+    assert_output(dir, &restore, 0, "Restored");
     Node::start_in(&dir.join(format!("of-{backup}")), &AUTO)
 }
 
@@ -344,14 +344,14 @@ async fn old_readings_have_no_ids_until_they_are_posted_again() {
 async fn old_records_that_span_blocks_are_converted_and_salvaged() {
     let (dir, root) = (TempDir::new().expect("made"), env!("CARGO_MANIFEST_DIR"));
     let backup = format!("{root}/tests/fixtures/a7edb554/whole.backup");
-    tells(
+    assert_output(
         dir.path(),
         &format!("restore --from {backup} --data-dir old"),
         0,
         "Restored",
     );
-    tells(dir.path(), "verify --data-dir old", 0, "all counts agree");
-    tells(dir.path(), "salvage --data-dir old --to salvaged", 0, "");
+    assert_output(dir.path(), "verify --data-dir old", 0, "all counts agree");
+    assert_output(dir.path(), "salvage --data-dir old --to salvaged", 0, "");
     for name in ["old", "salvaged"] {
         let node = Node::start_in(&dir.path().join(name), &AUTO);
         assert_has(&node, METERED_BACKUP).await;
@@ -388,13 +388,13 @@ async fn assert_chunks_are_kept(release: &str) {
     let mut service = Upgraded::from(release, "whole.backup");
     let (listed, old_runs) = (assert_busy(&service.node).await, service.runs());
     let dir = service.dir.path();
-    tells(
+    assert_output(
         dir,
         "restore --from whole.backup --data-dir old",
         0,
         "Restored",
     );
-    tells(dir, "salvage --data-dir old --to salvaged", 0, "");
+    assert_output(dir, "salvage --data-dir old --to salvaged", 0, "");
     assert_eq!(
         assert_busy(&Node::start_in(&dir.join("salvaged"), &AUTO)).await,
         listed
@@ -460,7 +460,7 @@ async fn assert_books_are_continued(release: &str) {
     assert_busy(&service.node).await;
     let close = |to: &str| {
         let command = format!("close books --to {to} --json --url {}", service.node.url());
-        let printed = tells(service.dir.path(), &command, 0, "");
+        let printed = assert_output(service.dir.path(), &command, 0, "");
         let rows = printed
             .lines()
             .filter_map(|line| serde_json::from_str::<Value>(line).ok())

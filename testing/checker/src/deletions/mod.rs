@@ -132,13 +132,13 @@ impl Deletions {
         self.learn(change, |known| known.open -= 1);
     }
 
-    pub fn acknowledge(&mut self, face: usize, change: &Change) {
-        self.learn(change, |known| known.acknowledge(face));
+    pub fn acknowledge(&mut self, coordinator: usize, change: &Change) {
+        self.learn(change, |known| known.acknowledge(coordinator));
     }
 
-    pub(super) fn start(&mut self, face: usize) {
+    pub(super) fn start(&mut self, coordinator: usize) {
         let all = self.0.values_mut().flat_map(BTreeMap::values_mut);
-        all.for_each(|known| known.restart(face));
+        all.for_each(|known| known.restart(coordinator));
     }
 
     /// Every key that may hold, with its tenant, and whether it must.
@@ -173,8 +173,8 @@ impl Deletions {
         });
         let required = asked.map(|tenant| {
             let mut keys = self.keys(tenant, |known| match read.consistency {
-                Consistency::Strong => known.is_certain_strongly(read.face),
-                _ => known.is_certain(read.face),
+                Consistency::Strong => known.is_certain_strongly(read.coordinator),
+                _ => known.is_certain(read.coordinator),
             });
             let token = read.after.iter().flat_map(|token| &token.change);
             let token = token
@@ -234,7 +234,8 @@ impl Deletions {
             return Err(Violation::Uncounted { tenant, id });
         }
         if counted && exact {
-            self.known(&tenant, Key::Id(asked)).show(begun.read.face);
+            self.known(&tenant, Key::Id(asked))
+                .show(begun.read.coordinator);
         }
         Ok(())
     }
@@ -262,7 +263,7 @@ impl Deletions {
                     !required.0.contains(&void) || self.may_be_erased(tenant)
                 };
                 if is_right && flags.voided && answer.exact {
-                    self.known(tenant, void).show(begun.read.face);
+                    self.known(tenant, void).show(begun.read.coordinator);
                 }
                 (tenant, is_right)
             }

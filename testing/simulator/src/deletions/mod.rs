@@ -40,7 +40,7 @@ fn tenant(number: u64) -> String {
 /// What these clients share.
 struct Clients<'c> {
     cluster: &'c SimCluster,
-    faces: u64,
+    coordinators: u64,
     memory: Mutex<Memory>,
 }
 
@@ -67,7 +67,7 @@ pub(crate) async fn work(cluster: &SimCluster, plan: &Plan) {
     if plan.has_deletions {
         let clients = Clients {
             cluster,
-            faces: plan.coordinators as u64,
+            coordinators: plan.coordinators as u64,
             memory: Mutex::default(),
         };
         tokio::join!(clients.write(), clients.write(), clients.read());
@@ -121,10 +121,13 @@ impl Clients<'_> {
 
     /// Pauses, and chooses a coordinator; `None` if that does not run, or the run is over.
     async fn next_coordinator(&self, dice: &mut Dice) -> Option<(usize, RunningCoordinator)> {
-        let (world, face) = (&self.cluster.world, dice.below(self.faces) as usize);
+        let (world, coordinator) = (&self.cluster.world, dice.below(self.coordinators) as usize);
         world.pause(PAUSE_MS).await;
-        let node = self.cluster.coordinator(face).filter(|_| !world.is_over());
-        Some((face, node?))
+        let node = self
+            .cluster
+            .coordinator(coordinator)
+            .filter(|_| !world.is_over());
+        Some((coordinator, node?))
     }
 
     async fn write(&self) {
@@ -138,8 +141,8 @@ impl Clients<'_> {
             let change = self.change(&mut dice);
             // Most clients retry, also at another coordinator; some give up.
             for _ in 0..=dice.below(4) {
-                if let Some((face, node)) = self.next_coordinator(&mut dice).await
-                    && self.try_once(face, &node, &change).await
+                if let Some((coordinator, node)) = self.next_coordinator(&mut dice).await
+                    && self.try_once(coordinator, &node, &change).await
                 {
                     break;
                 }
@@ -148,11 +151,16 @@ impl Clients<'_> {
     }
 
     /// Returns whether the reply is final.
-    async fn try_once(&self, face: usize, node: &RunningCoordinator, change: &Change) -> bool {
+    async fn try_once(
+        &self,
+        coordinator: usize,
+        node: &RunningCoordinator,
+        change: &Change,
+    ) -> bool {
         let pair = |tenant: &str| (node.client.clone(), tenant.to_owned());
         let has_erased = |(tenant, _)| self.memory.lock().erased_by.contains(&pair(tenant));
         let must_refuse = change.keys().into_iter().any(has_erased);
-        let token = match send(self.cluster, face, node, change).await {
+        let token = match send(self.cluster, coordinator, node, change).await {
             Reply::Acknowledged(token) => change.token(&token),
             reply => return reply == Reply::TenantIsErased,
         };
@@ -194,10 +202,11 @@ impl Clients<'_> {
             prefix: String::new(),
         };
         while !world.is_over() {
-            let Some((face, node)) = self.next_coordinator(&mut dice).await else {
+            let Some((coordinator, node)) = self.next_coordinator(&mut dice).await else {
                 continue;
             };
-            let mut read = habits.plan_usage(&mut dice, &world.ledger.lock(), face, node.number);
+            let mut read =
+                habits.plan_usage(&mut dice, &world.ledger.lock(), coordinator, node.number);
             let (item, after) = self.subject(&mut dice);
             read.after = after;
             match (dice.below(8), &mut read.what) {
@@ -238,7 +247,7 @@ pub(crate) async fn request(
 /// Sends a change to one coordinator, and tells the ledger.
 async fn send(
     cluster: &SimCluster,
-    face: usize,
+    coordinator: usize,
     node: &RunningCoordinator,
     change: &Change,
 ) -> Reply {
@@ -260,7 +269,11 @@ async fn send(
             }
             match (status, json["token"].as_str()) {
                 (200, Some(token)) => {
-                    world.ledger.lock().deletions.acknowledge(face, change);
+                    world
+                        .ledger
+                        .lock()
+                        .deletions
+                        .acknowledge(coordinator, change);
                     Reply::Acknowledged(token.to_owned())
                 }
                 (422, _) if may_be_refused() => Reply::TenantIsErased,
@@ -272,7 +285,7 @@ async fn send(
             }
         }
     };
-    world.tell(format_args!("writer at {face}: {keys:?}: {reply:?}"));
+    world.tell(format_args!("writer at {coordinator}: {keys:?}: {reply:?}"));
     reply
 }
 

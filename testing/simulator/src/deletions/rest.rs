@@ -17,11 +17,11 @@ use headcount_store::StoreReader;
 /// The time that a purge is given before it is asked for again.
 const PURGE_WAIT: Duration = Duration::from_secs(2);
 
-/// Checks all counters and the first `faces` coordinators.
+/// Checks all counters and the first `coordinators` coordinators.
 ///
 /// # Errors
 /// What does not hold yet.
-pub(crate) async fn takes_back(cluster: &SimCluster, faces: usize) -> Result<(), String> {
+pub(crate) async fn takes_back(cluster: &SimCluster, coordinators: usize) -> Result<(), String> {
     let names = cluster.names();
     let running = |name: &String| cluster.running(name).ok_or(format!("{name} has ended"));
     let erased = running(&names[0])?.store.committed().erased().clone();
@@ -43,19 +43,25 @@ pub(crate) async fn takes_back(cluster: &SimCluster, faces: usize) -> Result<(),
             _ => None,
         }))
     };
-    for face in 0..faces {
-        let node = cluster.coordinator(face).ok_or("a coordinator has ended")?;
-        let reply = send(cluster, face, &node, &Change::Void(item(tenant(0)))).await;
+    for coordinator in 0..coordinators {
+        let node = cluster
+            .coordinator(coordinator)
+            .ok_or("a coordinator has ended")?;
+        let reply = send(cluster, coordinator, &node, &Change::Void(item(tenant(0)))).await;
         if !matches!(reply, Reply::Acknowledged(_)) {
-            return Err(format!("coordinator {face} takes no void: {reply:?}"));
+            return Err(format!(
+                "coordinator {coordinator} takes no void: {reply:?}"
+            ));
         }
         for tenant in erased.iter() {
             let late = Change::Add(Post::Items(item(tenant.to_string())));
-            if send(cluster, face, &node, &late).await != Reply::TenantIsErased {
-                return Err(format!("coordinator {face} does not refuse {tenant}"));
+            if send(cluster, coordinator, &node, &late).await != Reply::TenantIsErased {
+                return Err(format!(
+                    "coordinator {coordinator} does not refuse {tenant}"
+                ));
             }
         }
-        if face == 0 {
+        if coordinator == 0 {
             purge(cluster, &node).await;
         }
     }

@@ -34,9 +34,11 @@ pub async fn ask(
     let answer = answer_to(http, url, ledger, &begun.read, limit).await?;
     let judged = ledger.lock().judge(&begun, &answer);
     let is_news = judged.unwrap_or_else(|violation| {
-        let Read { face, life, .. } = begun.read;
+        let Read {
+            coordinator, life, ..
+        } = begun.read;
         let path = api::path(&begun.read);
-        panic!("{violation}\ncoordinator {face} in its life {life}, {path}: {answer:?}")
+        panic!("{violation}\ncoordinator {coordinator} in its life {life}, {path}: {answer:?}")
     });
     Some(Done {
         begun,

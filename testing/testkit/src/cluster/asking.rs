@@ -77,7 +77,7 @@ impl Cluster {
     /// Waits until every coordinator reports `state` for counter `name`, or for all partitions that
     /// it holds.
     pub async fn wait_for_state(&mut self, name: &str, state: &str) {
-        for number in 0..self.faces().len() {
+        for number in 0..self.coordinators().len() {
             let what = format!("counter {name} that is {state} for coordinator {number}");
             wait::until(&what, async || {
                 let counters = self.counters(number).await?;

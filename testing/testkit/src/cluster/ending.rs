@@ -97,7 +97,7 @@ pub async fn differences_of_coordinators(
     ledger: &Ledger,
 ) -> Vec<Difference> {
     let mut found = Vec::new();
-    for coordinator in 0..cluster.faces().len() {
+    for coordinator in 0..cluster.coordinators().len() {
         let who = format!("coordinator {coordinator}");
         found.extend(difference(cluster, coordinator, "strong", ledger, &who).await);
     }

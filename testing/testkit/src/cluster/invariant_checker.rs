@@ -45,14 +45,17 @@ impl Load {
     /// faults that last, such as a stall or a move. A kill that must hit a commit needs the full
     /// load.
     pub async fn light(cluster: &Cluster) -> Self {
-        let mut world = World::new(cluster.faces(), (0..cluster.faces().len()).collect());
+        let mut world = World::new(
+            cluster.coordinators(),
+            (0..cluster.coordinators().len()).collect(),
+        );
         world.pace = LIGHT_PACE;
         Self::in_world(world, CLIENTS).await
     }
 
     /// Like [`Self::start`], with a given number of clients.
     pub async fn of_clients(clients: u64, cluster: &Cluster) -> Self {
-        let all = (0..cluster.faces().len()).collect();
+        let all = (0..cluster.coordinators().len()).collect();
         Self::of_clients_who_post_to(all, clients, cluster).await
     }
 
@@ -62,7 +65,7 @@ impl Load {
         clients: u64,
         cluster: &Cluster,
     ) -> Self {
-        Self::in_world(World::new(cluster.faces(), post_to), clients).await
+        Self::in_world(World::new(cluster.coordinators(), post_to), clients).await
     }
 
     async fn in_world(world: World, clients: u64) -> Self {
@@ -204,10 +207,10 @@ impl Load {
             left.len(),
             *world.exact_reads.lock()
         );
-        let faces = cluster.faces().len();
+        let coordinators = cluster.coordinators().len();
         for (turn, post) in left.iter().enumerate() {
             wait::until("the end of the retries", async || {
-                if world.post(turn % faces, post).await {
+                if world.post(turn % coordinators, post).await {
                     Ok(())
                 } else {
                     Err("not acknowledged")

@@ -24,7 +24,7 @@ use tempfile::TempDir;
 use crate::broker::{Broker, PASSWORD};
 use crate::node::{Ran, client_builder, headcount, run};
 use crate::private::write_private;
-use crate::process::{self, Face, Process};
+use crate::process::{self, Process, ProcessHandle};
 use crate::tcp_proxy::TcpProxy;
 use crate::vhost::Vhost;
 use crate::{ports, reaper};
@@ -258,10 +258,10 @@ impl Cluster {
         running.map(|(name, _)| name.clone()).collect()
     }
 
-    pub fn faces(&self) -> Vec<Face> {
+    pub fn coordinators(&self) -> Vec<ProcessHandle> {
         self.coordinators
             .iter()
-            .map(|member| member.process.face())
+            .map(|member| member.process.handle())
             .collect()
     }
 

@@ -16,17 +16,19 @@ impl World {
         let mut dice = Dice::new();
         while !self.done.load(Ordering::SeqCst) {
             let number = self.ledger.lock().readings.draw(&mut dice);
-            let faces = self.faces.len() as u64;
-            let _ = self.post_readings(dice.below(faces) as usize, number).await;
+            let coordinators = self.coordinators.len() as u64;
             let _ = self
-                .read_meter(dice.below(faces) as usize, dice.below(turns))
+                .post_readings(dice.below(coordinators) as usize, number)
+                .await;
+            let _ = self
+                .read_meter(dice.below(coordinators) as usize, dice.below(turns))
                 .await;
             tokio::time::sleep(10 * self.pace()).await;
         }
     }
 
-    fn url(&self, face: usize) -> Result<String, &'static str> {
-        self.faces[face].url().ok_or("it is starting")
+    fn url(&self, coordinator: usize) -> Result<String, &'static str> {
+        self.coordinators[coordinator].url().ok_or("it is starting")
     }
 
     async fn send(&self, request: reqwest::RequestBuilder) -> Result<ApiResponse, String> {
@@ -44,18 +46,18 @@ impl World {
         }
     }
 
-    async fn post_readings(&self, face: usize, number: usize) -> Result<(), String> {
+    async fn post_readings(&self, coordinator: usize, number: usize) -> Result<(), String> {
         let (path, body) = self.ledger.lock().readings.request(number);
-        self.send(self.http.post(self.url(face)? + path).json(&body))
+        self.send(self.http.post(self.url(coordinator)? + path).json(&body))
             .await?;
         self.ledger.lock().readings.acknowledge(number);
         Ok(())
     }
 
-    async fn read_meter(&self, face: usize, turn: u64) -> Result<(), String> {
+    async fn read_meter(&self, coordinator: usize, turn: u64) -> Result<(), String> {
         let begun = self.ledger.lock().readings.begin(turn);
         let answer = self
-            .send(self.http.get(self.url(face)? + &begun.path))
+            .send(self.http.get(self.url(coordinator)? + &begun.path))
             .await?;
         assert_eq!(
             self.ledger.lock().readings.judge(&begun, &answer.json),
@@ -70,9 +72,9 @@ impl World {
         for number in open {
             wait::until("readings", async || self.post_readings(0, number).await).await;
         }
-        for face in 0..self.faces.len() {
+        for coordinator in 0..self.coordinators.len() {
             for turn in 0..READ_TURNS {
-                wait::until("a sum", async || self.read_meter(face, turn).await).await;
+                wait::until("a sum", async || self.read_meter(coordinator, turn).await).await;
             }
         }
     }

@@ -18,7 +18,7 @@ use super::{Cluster, ending};
 use crate::checker::spends::{Outcome, QUOTA_MAX, SPENDING, SpendEvent, SpendFigures, SpendLedger};
 use crate::checker::{Dice, ORIGIN_S, QUARTER_S};
 use crate::node::ApiResponse;
-use crate::process::Face;
+use crate::process::ProcessHandle;
 use crate::wait;
 
 const TENANTS: u64 = SPENDING.len() as u64;
@@ -86,7 +86,7 @@ impl Latest {
 }
 
 struct Shared {
-    faces: Vec<Face>,
+    coordinators: Vec<ProcessHandle>,
     http: Client,
     pause: Duration,
     listener: Listener,
@@ -105,8 +105,8 @@ impl Shared {
         assert_eq!(ledger.tell(event), Ok(()), "{event:?}");
     }
 
-    async fn attempt(&self, face: usize, spend: &Spend) -> Outcome {
-        let Some(url) = self.faces[face].url() else {
+    async fn attempt(&self, coordinator: usize, spend: &Spend) -> Outcome {
+        let Some(url) = self.coordinators[coordinator].url() else {
             return Outcome::Unknown;
         };
         let number = self.numbers.fetch_add(1, Ordering::SeqCst);
@@ -123,13 +123,13 @@ impl Shared {
             Err(_) => Outcome::Unknown,
         };
         self.tell(&SpendEvent::Answered { number, outcome });
-        self.latest[face].lock().note(number, outcome);
+        self.latest[coordinator].lock().note(number, outcome);
         outcome
     }
 
     /// Retries most unknown outcomes and abandons the others. Some spends also go to a second
     /// coordinator at the same time.
-    async fn spend_until_done(self: Arc<Self>, face: usize, tenant: u64) {
+    async fn spend_until_done(self: Arc<Self>, coordinator: usize, tenant: u64) {
         let (mut dice, mut retry) = (Dice::new(), None);
         let refusals = &self.refusals_by_tenant[tenant as usize];
         while !self.is_done.load(Ordering::SeqCst) {
@@ -139,10 +139,14 @@ impl Shared {
                 amount: 1 + dice.below(AMOUNT_MAX),
             });
             let outcome = if dice.below(16) == 0 {
-                let other = (face + 1) % self.faces.len();
-                tokio::join!(self.attempt(face, &spend), self.attempt(other, &spend)).0
+                let other = (coordinator + 1) % self.coordinators.len();
+                tokio::join!(
+                    self.attempt(coordinator, &spend),
+                    self.attempt(other, &spend)
+                )
+                .0
             } else {
-                self.attempt(face, &spend).await
+                self.attempt(coordinator, &spend).await
             };
             if let Outcome::Refused(_) = outcome {
                 refusals.fetch_add(1, Ordering::SeqCst);
@@ -163,11 +167,11 @@ pub struct Spenders {
 impl Spenders {
     /// Starts about `rate` spends a second at most. Every coordinator must know `POST /spend`.
     pub fn start(cluster: &Cluster, rate: u32, listener: Listener) -> Self {
-        let faces = cluster.faces();
-        let count = faces.len() as u64 * TENANTS * CLIENTS;
+        let coordinators = cluster.coordinators();
+        let count = coordinators.len() as u64 * TENANTS * CLIENTS;
         let shared = Arc::new(Shared {
-            latest: faces.iter().map(|_| Mutex::default()).collect(),
-            faces,
+            latest: coordinators.iter().map(|_| Mutex::default()).collect(),
+            coordinators,
             http: cluster.http.clone(),
             pause: Duration::from_secs(count) / rate,
             listener,
@@ -177,8 +181,8 @@ impl Spenders {
             is_done: AtomicBool::new(false),
         });
         let clients = (0..count).map(|client| {
-            let face = (client / (TENANTS * CLIENTS)) as usize;
-            tokio::spawn(Arc::clone(&shared).spend_until_done(face, client % TENANTS))
+            let coordinator = (client / (TENANTS * CLIENTS)) as usize;
+            tokio::spawn(Arc::clone(&shared).spend_until_done(coordinator, client % TENANTS))
         });
         let clients = clients.collect();
         Self { shared, clients }
@@ -203,8 +207,8 @@ impl Spenders {
     }
 
     /// The same for one coordinator.
-    pub async fn reach_limit_at(&self, face: usize) {
-        let latest = &self.shared.latest[face..=face];
+    pub async fn reach_limit_at(&self, coordinator: usize) {
+        let latest = &self.shared.latest[coordinator..=coordinator];
         self.wait_for("a limit", latest, Latest::new_and_refused)
             .await;
     }

@@ -14,7 +14,7 @@ use crate::checker::{
     self, CERTAIN_MS, Consistency, Dated, Dice, Done, Habits, Item, Ledger, Post, What,
 };
 use crate::node::{ApiResponse, client_builder};
-use crate::process::Face;
+use crate::process::ProcessHandle;
 
 /// Number of tenants whose items are posted all the time.
 const TENANTS_HOT: u64 = 5;
@@ -76,7 +76,7 @@ impl ExactReads {
 }
 
 pub struct World {
-    pub(super) faces: Vec<Face>,
+    pub(super) coordinators: Vec<ProcessHandle>,
     /// The coordinators that get posts.
     post_to: Vec<usize>,
     pub(super) http: Client,
@@ -105,10 +105,10 @@ fn tenant(number: u64) -> String {
 
 impl World {
     /// A world in which nothing was posted to these coordinators yet.
-    pub fn new(faces: Vec<Face>, post_to: Vec<usize>) -> Self {
+    pub fn new(coordinators: Vec<ProcessHandle>, post_to: Vec<usize>) -> Self {
         Self {
-            ledger: Mutex::new(Ledger::new(faces.len())),
-            faces,
+            ledger: Mutex::new(Ledger::new(coordinators.len())),
+            coordinators,
             post_to,
             http: client_builder().build().expect("a client"),
             habits: Habits {
@@ -192,8 +192,8 @@ impl World {
     }
 
     /// Posts items and records the answer. Returns whether they were acknowledged.
-    pub async fn post(&self, face: usize, post: &Post) -> bool {
-        let Some(url) = self.faces[face].url() else {
+    pub async fn post(&self, coordinator: usize, post: &Post) -> bool {
+        let Some(url) = self.coordinators[coordinator].url() else {
             return false;
         };
         let (path, body) = checker::api::request(post);
@@ -216,7 +216,9 @@ impl World {
             return false;
         }
         let token = answer.json["token"].as_str().expect("a token");
-        self.ledger.lock().acknowledge_post(face, post, token);
+        self.ledger
+            .lock()
+            .acknowledge_post(coordinator, post, token);
         self.posts_acknowledged.fetch_add(1, Ordering::SeqCst);
         true
     }
@@ -239,8 +241,8 @@ impl World {
         let gives_up = dice.below(2) == 0;
         loop {
             // A retry may go to another coordinator.
-            let face = self.post_to[dice.below(self.post_to.len() as u64) as usize];
-            if self.post(face, &post).await {
+            let coordinator = self.post_to[dice.below(self.post_to.len() as u64) as usize];
+            if self.post(coordinator, &post).await {
                 return;
             }
             if gives_up || self.done.load(Ordering::SeqCst) {
@@ -261,16 +263,17 @@ impl World {
     /// Sends one read, and those that follow from its answer.
     pub async fn read_once(self: Arc<Self>) {
         let mut dice = Dice::new();
-        let face = dice.below(self.faces.len() as u64) as usize;
-        let Some((life, _)) = self.faces[face].life() else {
+        let coordinator = dice.below(self.coordinators.len() as u64) as usize;
+        let Some((life, _)) = self.coordinators[coordinator].life() else {
             return;
         };
         let mut next = Some({
             let ledger = self.ledger.lock();
             if self.draws_events(&mut dice) {
-                self.habits.plan_usage(&mut dice, &ledger, face, life)
+                self.habits
+                    .plan_usage(&mut dice, &ledger, coordinator, life)
             } else {
-                self.habits.plan(&mut dice, &ledger, face, life)
+                self.habits.plan(&mut dice, &ledger, coordinator, life)
             }
         });
         while let Some(read) = next.take()
@@ -302,7 +305,7 @@ impl World {
                 self.left.lock().push(post);
                 continue;
             }
-            let Some((life, _)) = self.faces[ask].life() else {
+            let Some((life, _)) = self.coordinators[ask].life() else {
                 continue;
             };
             let what = match dice.below(2) {
@@ -310,7 +313,7 @@ impl World {
                 _ => What::Item(item),
             };
             let probe = checker::Read {
-                face: ask,
+                coordinator: ask,
                 life,
                 what,
                 consistency: Consistency::Strong,
@@ -324,7 +327,7 @@ impl World {
     }
 
     async fn read(&self, read: checker::Read) -> Option<Done> {
-        let life = self.faces[read.face].life();
+        let life = self.coordinators[read.coordinator].life();
         let (_, url) = life.filter(|(life, _)| *life == read.life)?;
         let done = checker::ask(&self.http, &url, &self.ledger, read, REQUEST_LIMIT).await?;
         if done.answer.exact {
