@@ -49,7 +49,9 @@ fn follow(page: &str) -> Shell {
 
 #[test]
 fn the_guide_to_active_users_is_true() {
-    follow(include_str!("../../../docs/guides/active-users.md"));
+    let page = include_str!("../../../docs/guides/events.md");
+    let (guide, _) = page.split_once("\n## Posting events\n").expect("a section");
+    follow(guide);
 }
 
 #[test]

@@ -34,11 +34,11 @@ fn the_documented_limits_are_those_of_the_code() {
         FILES_MAX as u64,
         MERGED_MAX as u64,
     ];
-    let manual = include_str!("../../../../../docs/reference/guarantees.md");
+    let manual = include_str!("../../../../../docs/internals/storage.md");
     assert_eq!(
         numbers_of_table(manual),
         limits,
-        "docs/reference/guarantees.md"
+        "docs/internals/storage.md"
     );
     assert_eq!(numbers_of_table(include_str!("../mod.rs")), limits);
 }
