@@ -20,8 +20,8 @@ use patch::{Killer, Mutant};
 use report::{FIRST_SEED, Fate, Finder, Judged};
 use scratch::Scratch;
 
-/// Path of the summary.
-const SUMMARY: &str = "docs/reports/mutants.md";
+/// The page that has the summary.
+const SUMMARY: &str = "docs/testing/README.md";
 /// Timeout of a build, and of a killer.
 const LIMIT: Duration = Duration::from_secs(30 * 60);
 
@@ -45,6 +45,7 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
         tidy.args(["test", "--locked", "--test", "tidy", "each_mutant"]);
         return run_command(tidy.current_dir(&workspace.root), LIMIT);
     }
+    let commit = workspace.commit();
     let mutants = patch::read(&workspace.root, &options.names)?;
     let bench = Bench::new(workspace)?;
     let mut all = Vec::new();
@@ -55,8 +56,12 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
     }
     bench.check_killers(&all)?;
     if options.names.is_empty() {
-        let written = fs::write(workspace.root.join(SUMMARY), report::markdown(&all));
-        written.map_err(|why| format!("can't write {SUMMARY}: {why}"))?;
+        let path = workspace.root.join(SUMMARY);
+        let page =
+            fs::read_to_string(&path).map_err(|why| format!("can't read {SUMMARY}: {why}"))?;
+        let page = report::replace_summary(&page, &report::markdown(&all, &commit))
+            .ok_or_else(|| format!("{SUMMARY} lacks the markers around the summary"))?;
+        fs::write(path, page).map_err(|why| format!("can't write {SUMMARY}: {why}"))?;
     }
     let alive = all
         .iter()

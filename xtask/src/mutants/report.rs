@@ -10,6 +10,10 @@ pub const FIRST_SEED: u64 = 1;
 /// How the summary marks a fault that was not found.
 const NOT_FOUND: &str = "**not found**";
 
+/// The lines around the summary in the testing page.
+const SUMMARY_START: &str = "<!-- mutants: a run of all mutants rewrites this summary -->\n";
+const SUMMARY_END: &str = "<!-- /mutants -->\n";
+
 /// Who found a fault.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Finder {
@@ -71,7 +75,7 @@ pub fn tell(judged: &Judged) -> String {
 }
 
 /// The summary of a run of all mutants, with a line for each that was not found.
-pub fn markdown(judged: &[Judged]) -> String {
+pub fn markdown(judged: &[Judged], commit: &str) -> String {
     let alive = judged
         .iter()
         .filter(|judged| !matches!(judged.fate, Fate::Killed(_)));
@@ -84,13 +88,18 @@ pub fn markdown(judged: &[Judged]) -> String {
     });
     let lines = Vec::from_iter(lines);
     format!(
-        "# Mutants\n\nA whole run of `cargo xtask mutants` rewrites this file. \
-         [docs/testing](../testing/README.md#mutants) describes the method.\n\n\
-         {} of {} [seeded faults](../../testing/mutants) were found when they last ran.\n{}",
+        "{} of {} [seeded faults](../../testing/mutants) were found at commit {commit}.\n{}",
         judged.len() - lines.len(),
         judged.len(),
         lines.concat(),
     )
+}
+
+/// Replaces the summary in `page`. Returns `None` if a marker is missing.
+pub fn replace_summary(page: &str, summary: &str) -> Option<String> {
+    let (before, rest) = page.split_once(SUMMARY_START)?;
+    let (_, after) = rest.split_once(SUMMARY_END)?;
+    Some([before, SUMMARY_START, summary, SUMMARY_END, after].concat())
 }
 
 #[cfg(test)]
@@ -132,7 +141,17 @@ mod tests {
             seconds: 1.0,
         });
         assert_eq!(tell(&judged[0]), "simulator, after 4 seeds, 1.0 s");
-        let summary = markdown(&judged);
+        let summary = markdown(&judged, "abc1234");
+        assert!(summary.contains("at commit abc1234."));
         assert!(summary.contains("1 of 2 ") && summary.contains("[b]") && !summary.contains("[a]"));
+    }
+
+    #[test]
+    fn only_the_summary_of_the_testing_page_is_replaced() {
+        let page = |summary: &str| format!("a\n{SUMMARY_START}{summary}{SUMMARY_END}b\n");
+        assert_eq!(replace_summary(&page("1\n"), "2\n"), Some(page("2\n")));
+        assert_eq!(replace_summary(SUMMARY_START, "2\n"), None);
+        let manual = include_str!("../../../docs/testing/README.md");
+        assert!(replace_summary(manual, "").is_some());
     }
 }
