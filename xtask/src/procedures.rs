@@ -20,7 +20,7 @@ const LIMIT: Duration = Duration::from_secs(30 * 60);
 const REPORT: &str = "docs/reports/procedures.md";
 
 /// Each procedure: its section in `docs`, what is done, and the test that does it.
-const PROCEDURES: [(&str, &str, &str); 12] = [
+const PROCEDURES: [(&str, &str, &str); 13] = [
     (
         "cluster/proxies.md#restart-every-node-without-a-failed-request",
         "restart each node behind HAProxy",
@@ -42,6 +42,11 @@ const PROCEDURES: [(&str, &str, &str); 12] = [
         "operations::procedures::a_restored_counter_continues_with_a_broker_that_kept_its_data",
     ),
     (
+        "operating/repairs.md#move-to-another-broker",
+        "move to another broker",
+        "operations::runbooks::a_move_to_another_broker_keeps_every_post",
+    ),
+    (
         "operating/repairs.md#replacing-the-broker",
         "replace RabbitMQ by an empty one",
         "recovery::restore::a_replaced_broker_is_not_taken_for_the_old_one",
@@ -52,27 +57,27 @@ const PROCEDURES: [(&str, &str, &str); 12] = [
         "operations::operator::a_local_directory_moves_behind_the_broker_with_every_count",
     ),
     (
-        "cluster/cluster.md#stopping-and-starting",
+        "cluster/cluster.md#add-a-counter",
         "add a fourth counter",
         "recovery::healing::a_fourth_counter_joins_under_load",
     ),
     (
-        "operating/repairs.md#repairs",
+        "operating/repairs.md#a-counter-will-not-come-back",
         "remove a counter",
         "recovery::healing::a_removed_counter_stays_removed",
     ),
     (
-        "operating/repairs.md#repairs",
+        "operating/repairs.md#a-counter-lost-its-disk",
         "replace the disk of a counter; lose a queue",
         "recovery::healing::a_lost_disk_a_purged_and_a_deleted_queue_are_healed",
     ),
     (
-        "operating/repairs.md#repairs",
+        "operating/repairs.md#all-counters-lost-their-disks",
         "accept the loss of all disks",
         "recovery::healing::all_disks_lost_is_reported_and_not_served_as_zero",
     ),
     (
-        "operating/repairs.md#repairs",
+        "operating/repairs.md#a-counter-cannot-decode-a-batch",
         "skip a batch that cannot be decoded",
         "operations::operator::a_counter_that_cannot_read_a_batch_stands_until_it_is_skipped",
     ),
@@ -143,7 +148,7 @@ fn report(commit: &str, rows: &str) -> String {
         "# Procedures\n\n`cargo xtask procedures` follows the procedures of \
          the manual on a real cluster\naround RabbitMQ. Commands and \
          configurations are taken from the text where it has them. Each procedure checks\nthat no \
-         item is lost or doubled. Upgrades are part of the [torture](torture-3.10.8.md).\n\nCommit \
+         item is lost or doubled. Upgrades have [their own report](upgrade.md).\n\nCommit \
          {commit}.\n\n| procedure | | time | test |\n|---|---|---|---|\n{rows}"
     )
 }
