@@ -1,6 +1,6 @@
 //! The arguments of `headcount close`.
 //!
-//! Invariant: a flag that is absent means what the folder has.
+//! Invariant: an omitted flag defaults to the value recorded in the folder.
 
 use std::path::PathBuf;
 

@@ -1,7 +1,6 @@
 //! What a closing bills, as text.
 //!
-//! Invariant: an amount keeps all its digits. Rows are read from the closing's file for each
-//! table, and not kept.
+//! Invariant: amounts are never rounded. Each table streams its rows from the closing's file.
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
@@ -14,12 +13,12 @@ use crate::cli::print::print;
 use crate::cli::retry::warn;
 use crate::cli::usage::{date, names, with_commas};
 
-/// The text that is collected before it is written.
+/// Size of the output buffer.
 const CHUNK_BYTES: usize = 64 << 10;
 /// The most characters to which a column is padded: one long name must not widen all lines.
 const COLUMN_CHARS_MAX: usize = 48;
 
-/// Tenant, meter, group and period; then the amount before its point and from there, and the count.
+/// Tenant, meter, group, period, the amount's integer and fractional parts, and the count.
 type Cells = [String; 7];
 
 pub(super) fn caution(text: &str, json: bool) {
@@ -27,7 +26,7 @@ pub(super) fn caution(text: &str, json: bool) {
     warn(&format!("{prefix}{text}"), json);
 }
 
-/// What a closing has recorded besides its totals.
+/// Warnings about the tenants that the manifest lists as erased, busy or missing data.
 pub(super) fn warnings(manifest: &Manifest) -> Vec<String> {
     let Manifest {
         erased,
@@ -157,7 +156,7 @@ fn print_table(closing: &Closing, heading: &str, is_adjustment: bool) -> Result<
 
 pub(super) fn print_tables(closing: &Closing, is_dry_run: bool) -> Result<bool, Error> {
     let Manifest { period, tz, .. } = &closing.manifest;
-    // A wrong path begins new books.
+    // Point out a first closing, because a mistyped path starts new books.
     let first = closing
         .manifest
         .previous

@@ -1,7 +1,7 @@
-//! What the readings of a load add up to, and what their repeated ids leave out.
+//! Sums a load's readings by meter, and the amounts dropped because of repeated ids.
 //!
-//! Invariant: among the first [`COMPARED_MAX`] values the service's own rule picks the one that
-//! counts, so the totals are those that tenants without other readings get.
+//! Invariant: the first [`COMPARED_MAX`] values are deduplicated by the service's own rule, so the
+//! totals match the service's for tenants that have no other readings.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, RandomState};
@@ -22,14 +22,14 @@ type Sums = BTreeMap<String, String>;
 
 /// The part of the summary that is about readings.
 #[derive(Serialize)]
-pub(super) struct Told {
-    /// The sums of the valid rows, each id once.
+pub(super) struct AmountsSummary {
+    /// The sums of the valid rows, deduplicated by id.
     totals: Sums,
     /// Rows that an earlier argument had too.
     shared: u64,
     /// Other rows whose id, meter and revision an earlier row had.
     repeated: u64,
-    /// The sums that do not count for that reason.
+    /// The sums dropped because of those repeats.
     left_out_by_repeats: Sums,
     /// The sums of the rows that `--null` has left out for their id or tenant.
     left_out_totals: Sums,
@@ -40,7 +40,7 @@ pub(super) struct Told {
     more_meters: bool,
 }
 
-impl Told {
+impl AmountsSummary {
     pub(super) fn text(&self) -> String {
         let mut text = format!("Totals: {}", listed(&self.totals));
         if self.more_meters {
@@ -75,11 +75,11 @@ fn listed(sums: &Sums) -> String {
 struct Meter {
     total: Decimal,
     left_out: Decimal,
-    /// That of rows without an id or a tenant, if there are any.
+    /// The sum of the rows without an id or a tenant, if any.
     of_nulls: Option<Decimal>,
 }
 
-/// The version that counts. Dimensions only decide between equal amounts, so it has their hash.
+/// The winning version of a value. Dimensions only break ties, so their hash is enough.
 struct Kept {
     version: Version,
     dimensions: u32,
@@ -93,19 +93,19 @@ pub(super) struct Amounts {
     meters: BTreeMap<String, Meter>,
     more_meters: bool,
     as_posted: bool,
-    /// By the hash of tenant, id and meter.
+    /// The winning versions, keyed by the hash of tenant, id and meter.
     counting: HashMap<u64, Kept>,
     hasher: RandomState,
     argument: u32,
     is_full: bool,
     shared: u64,
     repeated: u64,
-    /// The rows whose id an earlier one had, and whether any of them had another revision.
+    /// The number of rows with an id seen before, and whether any had a different revision.
     met_again: u64,
     has_revised: bool,
     /// Whether a repeat differs from the row that it repeats.
     has_differing: bool,
-    /// The place and the id of the first such repeat, or else of the first of all.
+    /// Location and id of the first differing repeat, or else of the first repeat.
     first_repeat: Option<(String, String)>,
 }
 
@@ -205,8 +205,8 @@ impl Amounts {
         Sums::from_iter(meters.map(|(name, meter)| (name.clone(), sum(meter).to_string())))
     }
 
-    /// The warning about repeated ids, if there are any. A void is for ever, so it is advised only
-    /// after differing rows were posted, and only together with other ids.
+    /// The warning about repeated ids, if any. A void is permanent, so the warning suggests one
+    /// only after differing rows were posted, and only together with new ids.
     pub(super) fn warning(&self, is_posted: bool) -> Option<String> {
         let (place, id) = self.first_repeat.as_ref()?;
         let least = if self.is_full { "at least " } else { "" };
@@ -240,8 +240,7 @@ impl Amounts {
         ))
     }
 
-    /// How many rows at most the service may find in conflict with other rows of this load, or
-    /// outranked by them.
+    /// An upper bound on the rows that conflict with, or are outranked by, this load's other rows.
     pub(super) fn rivals(&self) -> u64 {
         u64::from(self.has_differing || self.has_revised) * self.met_again
     }
@@ -250,9 +249,9 @@ impl Amounts {
         self.meters.values().any(|meter| meter.of_nulls.is_some())
     }
 
-    /// `None` if no values are read.
-    pub(super) fn told(&self) -> Option<Told> {
-        (!self.meters.is_empty()).then(|| Told {
+    /// The readings' part of the summary; `None` if the load reads no values.
+    pub(super) fn told(&self) -> Option<AmountsSummary> {
+        (!self.meters.is_empty()).then(|| AmountsSummary {
             totals: self.sums(|meter| meter.total),
             shared: self.shared,
             repeated: self.repeated,
@@ -272,7 +271,7 @@ pub(super) fn values<'r>(reading: &Reading<'r>) -> impl Iterator<Item = (&'r str
     values.filter_map(|(meter, value)| Some((meter.name.as_str(), (*value)?)))
 }
 
-/// `None` if it has no values, as in a void.
+/// The reading's version; `None` without values, as in a void.
 fn version(reading: &Reading<'_>) -> Option<Version> {
     let rank = (reading.revision, reading.time_ms?.unsigned_abs());
     let mut values = Vec::from_iter(values(reading));

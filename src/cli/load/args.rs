@@ -23,7 +23,7 @@ const COLUMNS: &str = "Columns";
 const TIMES: &str = "Times";
 const READINGS: &str = "Readings";
 const DETECTED: &str = "Detected unless set";
-/// The group of the flags with which rows have times.
+/// The clap group of the flags that give rows a time.
 const TIMED: &str = "timed";
 /// The id of `--readings` of `load`.
 const AS_POSTED: &str = "as_posted";
@@ -242,7 +242,7 @@ impl LoadArgs {
     }
 
     pub(super) fn options(&self, target: Target) -> Options {
-        // No reading of a file is dated by the clock.
+        // Readings from a file never default to the current time.
         let default_time = self.has_values().then(|| "time".to_owned());
         Options {
             format: match self.format.as_deref() {
@@ -283,7 +283,7 @@ impl LoadArgs {
         }
     }
 
-    /// Unix milliseconds in RFC 3339, on the clock of `--tz`: as the file has local times.
+    /// Formats Unix milliseconds as RFC 3339 in the `--tz` zone, to match the file's local times.
     pub(super) fn shown_time(&self, ms: i64) -> String {
         let instant = Timestamp::from_millisecond(ms).unwrap_or_default();
         match self.tz.as_ref().map(|zone| zone.to_offset(instant)) {

@@ -18,7 +18,7 @@ use crate::cli::target::Target;
 pub(super) struct SourceBatch {
     /// The file's name.
     pub file: Arc<str>,
-    /// What its items are posted as.
+    /// The route that the batch is posted to.
     pub target: Target,
     /// Line of each item in the file, from 1; the first line of a CSV record.
     pub lines: Vec<u64>,
@@ -70,7 +70,7 @@ fn write_named(
     body.extend(is_open.then_some(b'}'));
 }
 
-/// The size of a Unix time tells its unit.
+/// Opens an object with id, tenant and time. The service infers the time's unit from its magnitude.
 #[inline]
 fn write_keys(body: &mut Vec<u8>, id: &str, tenant: &str, time: Option<i64>) {
     for (opening, value) in [(&b"{\"id\":"[..], id), (b",\"tenant\":", tenant)] {
@@ -115,7 +115,7 @@ impl SourceBatch {
         }
     }
 
-    /// Its first tenants, at most so many.
+    /// The batch's first `most` distinct tenants.
     pub(super) fn tenants(&self, most: usize) -> BTreeSet<String> {
         #[derive(Deserialize)]
         struct Named {
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn halves_are_all_of_it() {
+    fn halves_together_equal_the_batch() {
         let (first, second) = batch(&[1, 20, 300]).halves();
         assert_eq!(first.body, batch(&[1, 20]).body);
         assert_eq!(second.body, batch(&[300]).body);
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_out_is_gone_with_its_line() {
+    fn removing_an_item_removes_its_line_number() {
         let whole = batch(&[1, 20, 300, 4]);
         assert_eq!(whole.without(&[0, 2].into()), batch(&[20, 4]));
         assert_eq!(whole.without(&[].into()), whole);

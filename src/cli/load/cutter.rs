@@ -1,4 +1,4 @@
-//! Cuts the items of files into batches, and reports what else is read.
+//! Groups the items of files into batches, and reports the reader's other events.
 //!
 //! Invariant: every item is in exactly one batch, in order, and waits for others at most
 //! [`AGE_MAX`]. A batch has items of one file, for one path of the service.
@@ -21,7 +21,7 @@ use crate::cli::target::Target;
 const BATCH_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// How long an item waits for its batch to fill.
 const AGE_MAX: Duration = Duration::from_secs(1);
-/// How long a pipe is read on for a better suggestion, when the load has failed already.
+/// How long to keep reading a pipe after a failure, to improve the suggested fix.
 const LOOK_AHEAD_MAX: Duration = Duration::from_secs(2);
 /// Items of each argument that a dry run shows.
 const PREVIEW_ITEMS_MAX: u64 = 5;
@@ -41,24 +41,24 @@ pub(super) struct Cutter<'a> {
     begun: Instant,
     times: TimeRange,
     row_ids: RowIds,
-    /// What `row_ids` said of that before the present argument.
+    /// The count of rows also seen in other files, as of the start of the current argument.
     in_other_files: u64,
     overlaps: Overlaps,
     /// Whether a file needed `--tz`.
     is_zone_used: bool,
-    /// The first file that did not, with the line and the example of its warning.
+    /// The first file that did not need `--tz`, with a line and an example for the warning.
     unused_zone: Option<(Arc<str>, u64, String)>,
 }
 
 #[derive(Default)]
 struct FileProgress {
-    /// Whether it is in a folder or an archive.
+    /// Whether the file is in a folder or an archive.
     is_part: bool,
-    /// Whether it is read past [`super::input::Polled`], which would notice a stop.
+    /// Whether reads may bypass [`super::input::Polled`], and so miss a stop request.
     may_seek: bool,
     has_items: bool,
     is_zone_unused: bool,
-    /// Since when it is checked, which yields no items.
+    /// When the reader began only checking the file, without yielding items.
     checked_since: Option<Instant>,
 }
 
@@ -93,7 +93,7 @@ impl<'a> Cutter<'a> {
         }
     }
 
-    /// The items of the file before must have been sent.
+    /// Starts a file. The previous file's items must have been sent.
     pub(super) fn begin_file(&mut self, name: &str, is_part: bool) {
         self.file = name.into();
         self.row_ids.begin_file();
@@ -132,7 +132,7 @@ impl<'a> Cutter<'a> {
         }
     }
 
-    /// Tells what only all files together show.
+    /// Reports the warnings that depend on all files.
     pub(super) fn end_load(self) {
         if let Some((file, line, example)) = self.unused_zone.filter(|_| !self.is_zone_used) {
             self.load
@@ -299,7 +299,7 @@ impl<'a> Cutter<'a> {
         self.added(line, start, reading.time_ms)
     }
 
-    /// Notes the item that the body has from `start` on.
+    /// Records the item that was just appended to the body at offset `start`.
     #[inline]
     fn added(&mut self, line: u64, start: usize, time_ms: Option<i64>) -> Result<(), ReadError> {
         self.progress.has_items = true;

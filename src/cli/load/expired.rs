@@ -33,7 +33,7 @@ pub(super) struct ExpiredRows {
 }
 
 impl ExpiredRows {
-    /// The service's horizon, or `None` if it can't be read: a key for loading need not read.
+    /// The service's horizon, or `None` if unavailable: the API key may lack the read scope.
     pub(super) async fn horizon(&self, client: &PublicClient) -> Option<Horizon> {
         let read = async || {
             let answer = in_time(client.horizon()).await.ok()?;

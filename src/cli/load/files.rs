@@ -19,7 +19,7 @@ pub(super) struct Argument<'a> {
 /// A file that is not opened yet.
 pub(super) struct Named {
     pub name: String,
-    /// Its place in a folder, if that is the argument.
+    /// The file's position in the folder, if the argument is a folder.
     pub part: Option<Part>,
 }
 
@@ -50,7 +50,7 @@ impl Named {
         }
     }
 
-    /// Opens it if it can be read twice. A named pipe is not even opened: its writer would notice.
+    /// Opens the file if it can be read twice. Never opens a named pipe, whose writer would notice.
     pub(super) fn open_regular(&self) -> Option<File> {
         let may_be = self.part.is_some() || self.name == "-" || Path::new(&self.name).is_file();
         let file = may_be.then(|| self.open().ok()).flatten()?;

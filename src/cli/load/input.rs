@@ -1,7 +1,7 @@
 //! Reads a file or a pipe without ever blocking for long.
 //!
-//! Invariant: input that is stopped ends with an error, not as a file ends: its last line may be
-//! the first half of an id.
+//! Invariant: interrupted input ends with an error, not with EOF, because the last line may hold a
+//! truncated id.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read};
@@ -14,7 +14,7 @@ use rustix::io::{Errno, ioctl_fionread};
 
 use super::Load;
 
-/// The longest wait for a pipe, between two looks at the clock and for a signal.
+/// The longest wait on a pipe before checking the clock and the stop flag again.
 const TICK: Duration = Duration::from_millis(50);
 
 pub(super) struct Polled<'a> {
@@ -23,7 +23,7 @@ pub(super) struct Polled<'a> {
     load: &'a Load,
     /// Called before each wait.
     tick: &'a dyn Fn() -> Result<(), ReadError>,
-    /// After a stop, the bytes that the pipe still had: their writer takes them for delivered.
+    /// After a stop, the bytes still to drain from the pipe. The writer considers them delivered.
     left: Option<u64>,
     is_inside_line: bool,
 }

@@ -1,7 +1,7 @@
-//! The readings of a load that do not count as the files have them.
+//! Finds misses: loaded readings that conflict with stored readings, are voided or are outranked.
 //!
-//! Invariant: they are counted by the service, or else in a sample whose size is told. Nothing here
-//! changes the exit status, and no remedy is irreversible.
+//! Invariant: misses are counted by the service, or else in a sample whose size is reported.
+//! Nothing here changes the exit status, and no suggested remedy is irreversible.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -19,16 +19,16 @@ use serde::{Serialize, Serializer};
 use super::LoadArgs;
 use super::amounts::values;
 
-/// The rows that are looked up if responses do not tell.
+/// How many rows to look up if the responses do not report misses.
 const SAMPLE_ROWS_MAX: usize = 1_000;
 const LOOKUPS_AT_ONCE: usize = 32;
 /// How long the look-ups may delay the end of a load.
 const SAMPLE_TIME_MAX: Duration = Duration::from_secs(15);
 
-/// A retry may have a slightly other time. A wrong zone moves it by this or more.
+/// The smallest time difference that counts. Retries differ by less, wrong time zones do not.
 const OTHER_TIME_MS: u64 = 15 * 60 * 1_000;
 
-/// What the files have of one id.
+/// The versions of one id in the files.
 struct Row {
     tenant: String,
     id: String,
@@ -60,7 +60,7 @@ impl Row {
         Some((self, found.ok()?))
     }
 
-    /// Counts it if the service has something else.
+    /// Adds the row to `misses` if the service's version differs.
     fn compare(&self, found: &ReadingLookup, misses: &mut Misses) {
         let both = self.versions.counting();
         let both = both.filter_map(|(meter, own)| Some((meter, own, found.meters.get(meter)?)));
@@ -132,7 +132,7 @@ impl Sample {
         (!self.rows.is_empty()).then_some(self)
     }
 
-    /// Looks its rows up, until one can't be: the key need not read.
+    /// Looks up the sampled rows until a lookup fails, as with a key that lacks the read scope.
     pub(super) async fn compare(self, args: &LoadArgs) -> Compared {
         let options = Options {
             key: Some(args.key.key.clone()),
@@ -174,7 +174,7 @@ pub(super) struct Compared {
 }
 
 impl Serialize for Compared {
-    /// As a part of the summary. Without a comparison, the numbers are unknown and not 0.
+    /// Serializes the summary's fields. Without a comparison, the counts are unknown rather than 0.
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         let counts = self
             .all()
@@ -189,7 +189,7 @@ impl Serialize for Compared {
 }
 
 impl Compared {
-    /// Adds what a response has said of so many rows.
+    /// Adds the `misses` that a response reported for `rows` rows.
     pub(super) fn add(&mut self, rows: u64, misses: Misses) {
         self.compared += rows;
         self.misses.conflicting += misses.conflicting;
@@ -197,8 +197,8 @@ impl Compared {
         self.misses.outranked += misses.outranked;
     }
 
-    /// Takes away as many as the load's own rows may have caused, by repeating or revising each
-    /// other. What is left is certain.
+    /// Subtracts the misses that the load's own repeats and revisions may have caused, leaving a
+    /// lower bound.
     pub(super) fn without(mut self, rivals: u64) -> Self {
         self.misses.conflicting = self.misses.conflicting.saturating_sub(rivals);
         self.misses.outranked = self.misses.outranked.saturating_sub(rivals);
@@ -221,7 +221,7 @@ impl Compared {
         self.all().into_iter().filter(|(rows, _)| *rows > 0)
     }
 
-    /// Its lines in the summary. There are none if the service has found nothing.
+    /// The comparison's lines in the summary; empty if the service reported nothing.
     pub(super) fn text(self) -> String {
         let rows = match self.expired {
             None | Some(0) => return self.misses_text("rows"),
@@ -278,8 +278,8 @@ impl Compared {
     }
 }
 
-/// How to replace what this load has posted. `revision` is that of all its rows, if they have the
-/// same: one `--revision` for different ones would let an older row win.
+/// Advice on replacing the posted rows. `revision` is set only if all rows share it: applying one
+/// `--revision` to mixed revisions would let an older row win.
 pub(super) fn correct_it(revision: Option<u64>) -> String {
     match revision {
         Some(revision) => format!("load them with --revision {}", revision.saturating_add(1)),

@@ -55,7 +55,7 @@ const COMPARISON_CANCELLED: &str = "a signal cancelled the comparison of the ack
 const GRACE_MAX: Duration = Duration::from_secs(8);
 /// How long a stopped reader is awaited. One that opens a named pipe may never return.
 const READER_END_MAX: Duration = Duration::from_secs(1);
-/// Tenants of its first batch that a void reads, to notice that it misses.
+/// How many tenants of the first batch a void checks, to warn if the void would have no effect.
 const DOUBTED_TENANTS_MAX: usize = 10;
 
 const CHANGED_ROWS: &str = "with --id-from-row, --revision corrects only rows whose cells \
@@ -233,8 +233,8 @@ pub(super) async fn post_files(args: &LoadArgs, target: Target) -> Result<(), Lo
     outcome
 }
 
-/// Looks up a sample of the readings, unless the responses account for all of them. They do not
-/// tell of another time, and in a cluster of nothing. A signal cancels the lookups.
+/// Looks up a sample of the readings, unless the responses cover them all. Responses never report a
+/// differing time, and a cluster's responses report no misses. A signal cancels the lookups.
 async fn compare(
     load: &Load,
     client: &PublicClient,
@@ -274,7 +274,7 @@ fn warn_of_readings(load: &Load, outcome: &Result<(), LoadError>) {
     let revision = revisions.filter(|_| load.args.revision_column.is_none());
     let revision = revision.and_then(|[least, most]| (least == most).then_some(most));
     let misses = load.compared.lock().warnings(revision);
-    // The error advises other flags, with which the same ids would change nothing.
+    // The error suggests other flags, but reloading the same ids needs a higher revision.
     let is_misread = matches!(outcome, Err(LoadError::Source(_) | LoadError::Skipped(_)));
     let posted = (is_misread && is_posted).then(|| {
         let remedy = correct_it(revision);

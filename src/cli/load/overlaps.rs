@@ -1,7 +1,7 @@
 //! Notices exports whose rows count twice with `--id-from-row`, because a cell was restated.
 //!
-//! Invariant: two exports that both have rows of a tenant and time should have the same ones. It
-//! only warns: the ids are frozen.
+//! Invariant: exports with different rows for the same tenant and time cause only a warning,
+//! because the derivation of ids must never change.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -24,7 +24,8 @@ impl Overlaps {
         *sum = sum.wrapping_add(self.hasher.hash_one(id));
     }
 
-    /// Returns at how many instants the argument differs from an earlier one, and the first time.
+    /// Counts the instants at which this argument differs from an earlier one. Returns the count
+    /// and the earliest such time.
     pub(super) fn end_argument(&mut self) -> Option<(usize, i64)> {
         let present = std::mem::take(&mut self.present).into_iter();
         let differing = present.filter(|(at, sum)| self.earlier.entry(*at).or_insert(*sum) != sum);

@@ -185,7 +185,7 @@ impl<'a> Poster<'a> {
 
 /// Outcome of a part.
 enum Settled {
-    /// Or given up, because another batch failed.
+    /// Finished, or abandoned because another batch failed.
     Done,
     Halve,
     Leave(ItemErrors),
@@ -195,7 +195,7 @@ fn refused(part: &SourceBatch, mut error: ClientError) -> LoadError {
     if let ClientError::Refused { detail, .. } | ClientError::Unavailable { detail, .. } =
         &mut error
     {
-        // The service speaks of one request, and other requests have counted.
+        // The service's message covers one request, but other requests may have succeeded.
         detail.push_str(" (This concerns only these lines; the summary has the others.)");
     }
     let mut item_errors = String::new();

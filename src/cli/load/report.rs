@@ -1,4 +1,4 @@
-//! What a load says while it runs: progress, warnings, rejected rows, and the view of a dry run.
+//! A load's output while running: progress, warnings, rejected rows and the dry run's preview.
 //!
 //! Invariant: as text, the output is bounded however many rows are rejected. As JSON, every
 //! rejected row is named.
@@ -19,7 +19,7 @@ use crate::telemetry::terminal::shown_on;
 
 /// Rejected rows of one kind that get a line of their own.
 pub(super) const SHOWN_ROWS_MAX: u64 = 10;
-/// Ranges of lines that are listed for the others of that kind.
+/// Maximum number of line ranges listed for the remaining rejected rows of a kind.
 const LISTED_RANGES_MAX: usize = 20;
 /// Minimum interval between messages about retries when no progress bar shows them.
 const NOTICE_EVERY: Duration = Duration::from_secs(10);
@@ -75,9 +75,9 @@ impl Report {
         self.tell(text, &json!({"warning": text}));
     }
 
-    /// Tells a warning that the reader of files has no kind for.
+    /// Prints a free-form warning.
     pub(super) fn caution(&self, text: &str) {
-        // Without `file` and `line`, by which programs know a rejected row.
+        // Omit `file` and `line`: scripts recognize rejected rows by those fields.
         self.tell(&format!("warning: {text}"), &json!({"warning": text}));
     }
 
@@ -86,7 +86,7 @@ impl Report {
         self.show(&format!("{file}: {detected}\n"), &event);
     }
 
-    /// Shows the line of a body, with this time.
+    /// Previews an item as it would be posted, with `time` in place of the Unix time.
     pub(super) fn item(&self, file: &str, line: u64, posted: &[u8], time: Option<String>) {
         let mut item: Value = serde_json::from_slice(posted).unwrap_or_default();
         if let Some(time) = time {
@@ -96,7 +96,7 @@ impl Report {
         self.show(&format!("  line {line}: {item}\n"), &event);
     }
 
-    /// Tells the first warning of its kind; but each file without rows.
+    /// Prints only the first warning of each kind, except that every empty file is reported.
     pub(super) fn warning(&self, file: &str, line: u64, kind: Warning, example: &str) {
         if kind == Warning::Empty || self.is_first(kind) {
             self.caution(&format!("{file}, line {line}: {}", kind.message(example)));
@@ -145,7 +145,7 @@ impl Report {
         }
     }
 
-    /// Tells a retry: on the progress bar, or in an occasional line if the bar is hidden.
+    /// Reports a retry on the progress bar, or in an occasional line if the bar is hidden.
     pub(super) fn retry(&self, error: &ClientError) {
         let text = format!("retrying: {error}");
         if !self.progress.is_hidden() {
@@ -159,7 +159,7 @@ impl Report {
         }
     }
 
-    /// Shows only items from now on: a file is not read from its start to its end.
+    /// Stops showing progress in bytes, for a file that is not read sequentially.
     pub(super) fn without_bytes(&self) {
         self.progress.set_style(ProgressStyle::default_spinner());
     }
@@ -179,7 +179,7 @@ impl Report {
 #[derive(Default)]
 struct Rejected {
     rows: u64,
-    /// File, first line and last line of those that were not shown.
+    /// File, first line and last line of each range of rows that were not shown.
     ranges: Vec<(String, u64, u64)>,
     has_unlisted: bool,
 }

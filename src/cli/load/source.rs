@@ -91,7 +91,7 @@ fn files_of<'a>(arguments: &'a [Argument<'_>]) -> impl Iterator<Item = &'a Named
         .flat_map(|argument| argument.files.iter().flatten())
 }
 
-/// Fails if a survey, with the times of these files, finds that the load needs another format.
+/// Adds the times in `files` to `survey`, and fails if they need a different time format.
 fn refuse_by<'f>(
     survey: Survey,
     files: impl Iterator<Item = &'f Named>,

@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_smaller_body_may_change_is_halved() {
+    fn batch_is_halved_if_a_smaller_body_may_succeed() {
         for skip in [false, true] {
             assert_eq!(word(Err(refused(413, &[])), 2, skip), "halve");
             assert_eq!(word(Err(unavailable(408)), 2, skip), "halve");
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_succeed_later_is_posted_again() {
+    fn transient_failures_are_retried() {
         for error in [
             ClientError::NoAnswer("gone".into()),
             unavailable(429),
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn items_are_left_out_only_when_asked_to_and_named() {
+    fn items_are_skipped_only_with_skip_invalid_and_item_errors() {
         for status in [400, 422] {
             assert_eq!(word(Err(refused(status, &[1, 1, 0])), 3, false), "refuse");
             assert_eq!(
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn accepted_must_be_what_was_sent() {
+    fn response_must_account_for_every_sent_item() {
         let posted = |accepted, item_errors: &[usize]| {
             Ok(PostOutcome {
                 misses: None,

@@ -1,4 +1,4 @@
-//! The totals of a load, and how they are told.
+//! A load's totals and final summary.
 //!
 //! Invariant: each row that was read is acknowledged, left out, rejected, in doubt or not loaded.
 
@@ -11,7 +11,7 @@ use indicatif::HumanCount;
 use parking_lot::Mutex;
 use serde::Serialize;
 
-use super::amounts::Told;
+use super::amounts::AmountsSummary;
 use super::misses::Compared;
 use super::{Load, LoadError};
 use crate::cli::target::Target;
@@ -54,7 +54,7 @@ impl TimeRange {
     }
 }
 
-/// Totals over all files. [`Summary`] describes those that it has too.
+/// Totals over all files. Fields shared with [`Summary`] are documented there.
 #[derive(Default)]
 pub(super) struct Totals {
     pub lines: Total,
@@ -67,7 +67,7 @@ pub(super) struct Totals {
     pub new: Total,
     /// Acknowledged items of which it is not known whether they were new.
     pub maybe_new: Total,
-    /// Includes those in flight, so that it is right whenever the posting is abandoned.
+    /// Includes items in flight, so that the total is right whenever posting is abandoned.
     pub in_doubt: Total,
     pub retries: Total,
     pub times: Mutex<TimeRange>,
@@ -95,7 +95,7 @@ pub(super) struct Summary {
     read: u64,
     /// Items acknowledged.
     items: u64,
-    /// Those of them that were not counted before, if that is known.
+    /// Acknowledged items that were new, if known.
     new: Option<u64>,
     /// Rows without a value, by `--null`.
     left_out: u64,
@@ -117,8 +117,8 @@ pub(super) struct Summary {
     #[serde(skip_serializing_if = "Option::is_none")]
     latest: Option<String>,
     #[serde(flatten)]
-    amounts: Option<Told>,
-    /// Of readings that were acknowledged.
+    amounts: Option<AmountsSummary>,
+    /// How the acknowledged readings compare with the service's.
     #[serde(flatten)]
     compared: Option<Compared>,
 }
@@ -173,7 +173,7 @@ impl Summary {
         if let (Some(earliest), Some(latest)) = (&self.earliest, &self.latest) {
             let _ = writeln!(text, "Times from {earliest} to {latest}");
         }
-        text.extend(self.amounts.as_ref().map(Told::text));
+        text.extend(self.amounts.as_ref().map(AmountsSummary::text));
         text.extend(self.compared.map(Compared::text));
         if self.in_doubt > 0 {
             text += if self.voids {

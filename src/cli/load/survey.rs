@@ -1,6 +1,6 @@
-//! Reads files without loading them, as to check `--time-format` or to suggest one.
+//! Scans files before loading, to check or suggest a `--time-format`.
 //!
-//! Invariant: it posts nothing, and leaves each file where it was. Pipes are passed over.
+//! Invariant: a scan posts nothing, restores each file's offset, and skips pipes.
 
 use std::io::{Seek, SeekFrom};
 
@@ -10,7 +10,7 @@ use super::Load;
 use super::files::Named;
 use super::input::Polled;
 
-/// Adds the times of the regular ones of `files` to a survey.
+/// Adds the times in the regular files among `files` to a survey.
 pub(super) fn add_files<'f>(
     mut survey: Survey,
     files: impl Iterator<Item = &'f Named>,

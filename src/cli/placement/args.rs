@@ -1,6 +1,6 @@
 //! The commands of `headcount placement`, and their arguments.
 //!
-//! Invariant: each of them needs the settings that divide the cluster, as its nodes have them.
+//! Invariant: every command needs the same partition settings as the cluster's nodes.
 
 use clap::{Args, Subcommand};
 

@@ -1,4 +1,4 @@
-//! `headcount placement`: where partitions lie, and changes of the counters that hold them.
+//! `headcount placement`: shows which counters hold which partitions, and adds or removes counters.
 //!
 //! Invariant: a change is one line that is appended to the file with the counters. The nodes do
 //! everything else, except for a counter that is gone. So a command can be interrupted at any time,
@@ -30,7 +30,7 @@ use progress::{Listed, Progress, Stage, with_earlier_answers};
 /// Interval at which the coordinator is asked for the progress.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often a replica must be listed as unreachable before `apply` takes it for down. A listing
+/// How many listings must show a replica as unreachable before `apply` considers it down. A listing
 /// waits only a fraction of a second, which a busy replica can miss.
 const LOOKS_AT_SILENT: u32 = 3;
 
@@ -109,7 +109,7 @@ fn reverted(options: &ChangeOptions) -> Result<CounterChange, OperatorError> {
     }
 }
 
-/// Makes a change, unless it was made already, and sees it through as far as asked.
+/// Applies a change unless already applied, then waits and cleans up as `options` ask.
 async fn apply(
     change: &CounterChange,
     options: &ChangeOptions,
@@ -171,7 +171,7 @@ async fn apply(
     Ok(true)
 }
 
-/// What an operator confirms.
+/// The text of the confirmation prompt.
 fn consequences(next: &DivisionArgs, gone: Option<&CounterName>) -> String {
     let mut text = Plan::of(next).summary();
     let counters = next.counters().present().len();
@@ -234,7 +234,7 @@ struct Watch {
     plan: Plan,
     /// The counter whose queues this command deletes.
     gone: Option<CounterName>,
-    /// It is drawn on a terminal only.
+    /// Hidden without a terminal.
     bar: ProgressBar,
     told: String,
 }
@@ -265,7 +265,7 @@ impl Watch {
         }
     }
 
-    /// Prints a line above the bar, unless it was the last one.
+    /// Prints a line above the bar, unless it repeats the previous line.
     fn tell(&mut self, text: String) {
         if text != self.told {
             // The change goes on whether or not anybody reads this.

@@ -11,7 +11,7 @@ use crate::config::DivisionArgs;
 use crate::node;
 use headcount_model::{CounterChange, CounterName, Partition};
 
-/// A replica that is, or was.
+/// A current or former replica.
 #[derive(Debug, Serialize)]
 pub(super) struct PlannedReplica {
     pub partition: Partition,
@@ -26,7 +26,7 @@ pub(super) struct PlannedReplica {
 #[derive(Debug, Serialize)]
 pub(super) struct Plan {
     pub replicas: Vec<PlannedReplica>,
-    /// Those of partitions that have moved, by any change.
+    /// The former replicas of partitions that any change has moved.
     #[serde(skip)]
     pub former: Vec<PlannedReplica>,
     #[serde(skip)]

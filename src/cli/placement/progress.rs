@@ -1,4 +1,4 @@
-//! How far a change of the counters is, by the replicas that one coordinator lists.
+//! Derives the progress of a counter change from one coordinator's list of replicas.
 //!
 //! Invariant: a change is finished only if the coordinator lists exactly the replicas of the
 //! settings, and all of them are complete.
@@ -12,8 +12,8 @@ use headcount_model::{CounterChange, CounterName};
 
 /// The most names in a message.
 const NAMES_MAX: usize = 6;
-/// How long a former replica is silent while it ends: it stops first, and deletes its queue once it
-/// has heard the other nodes again.
+/// How long a retiring replica may be unreachable. The replica stops first, and deletes its queue
+/// only after hearing from the other nodes again.
 const ENDING_MAX_MS: u64 = 60_000;
 
 /// The stages of a change, in their order.
@@ -32,10 +32,10 @@ pub(super) enum Stage {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Progress {
     pub stage: Stage,
-    /// The steps that are done, and all of them: a copy for each new replica, the switch, and the
-    /// end of the former replicas.
+    /// Completed and total steps: one copy per new replica, the switch, and the retirement of the
+    /// former replicas.
     pub steps: (u64, u64),
-    /// What it waits for.
+    /// What the change is waiting for.
     pub text: String,
 }
 
@@ -65,7 +65,7 @@ impl<'l> Listed<'l> {
         self.get(replica).is_some_and(|status| !is_silent(status))
     }
 
-    /// Why the coordinator's cluster is not that of `plan`, if it is not.
+    /// Explains how the coordinator's cluster differs from `plan`, if at all.
     pub(super) fn mismatch(&self, plan: &Plan) -> Option<String> {
         let planned = plan.replicas.iter().chain(&plan.former);
         let planned: BTreeSet<&str> = planned.map(|replica| replica.name.as_str()).collect();
@@ -113,7 +113,7 @@ impl<'l> Listed<'l> {
         }
     }
 
-    /// What the replicas that are not complete wait for, except those of the counter `gone`.
+    /// What the incomplete replicas are waiting for, ignoring the counter `gone`.
     fn not_complete(&self, plan: &Plan, gone: Option<&CounterName>) -> Option<String> {
         let needed = plan
             .replicas
@@ -204,7 +204,7 @@ impl<'l> Listed<'l> {
     }
 }
 
-/// The listing `now`, in which silent replicas have their state in the `earlier` one.
+/// Merges two listings: a replica that is unreachable `now` keeps its `earlier` state.
 pub(super) fn with_earlier_answers(
     mut now: Vec<CounterStatus>,
     earlier: Vec<CounterStatus>,
@@ -222,7 +222,7 @@ pub(super) fn with_earlier_answers(
     now
 }
 
-/// The first of these names, each once.
+/// Lists up to [`NAMES_MAX`] distinct names, sorted.
 fn names<'n>(names: impl Iterator<Item = &'n str>) -> String {
     let names = Vec::from_iter(names.collect::<BTreeSet<_>>());
     match names.split_at_checked(NAMES_MAX) {
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_that_ends_as_planned_is_no_reason_to_start_its_counter() {
+    fn planned_retirement_does_not_advise_starting_the_counter() {
         let mut replicas = listed("a unreachable leaving, b complete, c complete");
         for (silent_ms, gone, is_advised) in [
             (ENDING_MAX_MS - 1, None, false),
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leaving_replica_with_a_full_disk_is_not_promised_to_end() {
+    fn retirement_is_not_promised_while_the_disk_is_full() {
         let mut replicas = listed("a complete leaving, b complete, c complete");
         replicas[0].problem = Some("no room".to_owned());
         let text = Listed::new(&replicas).progress(&plan(), None).text;
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_change_needs_a_cluster_at_rest() {
+    fn next_change_requires_a_stable_cluster() {
         let leaves = CounterChange::Leaves(name("b"));
         for (replicas, is_gone, part) in [
             ("b complete, c complete", false, None),

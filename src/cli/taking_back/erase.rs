@@ -1,4 +1,4 @@
-//! `headcount erase`: erases tenants, and may give their names back.
+//! `headcount erase`: erases tenants, and optionally reopens their names.
 //!
 //! Invariant: only tenants that were shown are erased, and none before the service has said that
 //! the key may erase them all and, with `--reopen`, that it can reopen them.
@@ -228,7 +228,7 @@ async fn listed(
 }
 
 async fn has_only_readings(client: &PublicClient, (name, row): &Chosen, args: &EraseArgs) -> bool {
-    // The list has a tenant without items for no other reason.
+    // A listed tenant without items must have readings.
     row.as_ref().is_some_and(|row| row.count == 0)
         && (args.prefix.is_some()
             || client
@@ -275,7 +275,7 @@ fn consequences(args: &EraseArgs, tenants: usize, can_reopen: bool) -> String {
     )
 }
 
-/// Erases all tenants before it reopens any, so that their keys take one purge.
+/// Erases all tenants before reopening any, so that one purge covers them all.
 async fn carry_out(
     client: &PublicClient,
     names: &[&str],
@@ -286,7 +286,7 @@ async fn carry_out(
         erased.map_err(|error| EraseError::Erase(name.to_owned(), error))
     };
     in_groups(names, REQUESTS_MAX, "erased", erase).await?;
-    // The name is open also if it "was not erased": an attempt without an answer reopened it.
+    // "Was not erased" is a success too: an attempt whose response was lost reopened the name.
     let reopen = async |name: &str| {
         let reopened = retried(args.retry, print_error, async || client.reopen(name).await).await;
         reopened.map_err(|error| EraseError::Reopen(name.to_owned(), error))
@@ -298,7 +298,7 @@ async fn carry_out(
     }
 }
 
-/// Sends so many requests at a time until one fails, and tells the outcome of each that it sent.
+/// Sends `at_once` requests at a time until one fails, and prints each sent request's outcome.
 async fn in_groups<T>(
     names: &[&str],
     at_once: usize,

@@ -1,4 +1,4 @@
-//! The commands that take back: `void`, `erase`, `expire` and `purge`.
+//! The commands that remove data: `void`, `erase`, `expire` and `purge`.
 //!
 //! Invariant: the exit status is 0 only if the service acknowledged all that was asked for.
 

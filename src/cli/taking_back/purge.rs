@@ -1,7 +1,7 @@
 //! `headcount purge`: removes erased tenants, and stale readings, from the files of all counters.
 //!
-//! Invariant: a counter has purged only if it began, and then ended without a problem. A later
-//! answer does not clear a problem, because it may tell of an earlier purge.
+//! Invariant: a counter counts as purged only if its purge began and ended without a problem. A
+//! later response does not clear a problem, because the response may describe an earlier purge.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use headcount_client::{ClientError, CounterPurge, PublicClient};
 /// The first pause between requests for the progress; it doubles.
 const POLL_MIN: Duration = Duration::from_millis(20);
 const POLL_MAX: Duration = Duration::from_secs(1);
-/// Part of the problem of a store whose purge lacks space.
+/// The substring that identifies a purge's out-of-space error.
 const NO_ROOM: &str = "it lacks about";
 
 const PURGED_TENANTS: &str = "Purged the erased tenants, if any. Earlier backups still have them.\n\
@@ -105,8 +105,8 @@ pub(super) async fn purge_all(client: &PublicClient, args: Purge) -> Result<(), 
     Ok(())
 }
 
-/// Purges again as long as fewer partitions lack space: they may share a disk with others that have
-/// freed some since.
+/// Repeats the purge while the number of partitions that lack space falls: other partitions on the
+/// same disk may have freed space.
 async fn follow_rounds(
     client: &PublicClient,
     args: Purge,

@@ -1,7 +1,7 @@
 //! `headcount void`: takes back the ids on the command line, or the rows of files.
 //!
-//! Invariant: a void is for ever, so arguments that may be meant as files are never taken for a
-//! tenant and its ids.
+//! Invariant: a void is permanent, so arguments that might be file names are never treated as a
+//! tenant and ids.
 
 use std::path::Path;
 
@@ -25,7 +25,7 @@ const EXTENSIONS: [&str; 13] = [
     "zst",
 ];
 
-/// An export of one meter or period does not show what else its ids have.
+/// A warning, because an export of one meter or period hides the ids' other values.
 const ALL_METERS: &str = "a void removes all meters of an id, in every period and revision";
 
 /// The arguments of `headcount void`.
@@ -198,7 +198,8 @@ fn named_ids(args: &VoidArgs) -> Result<Option<(&str, &[String])>, VoidError> {
     }
 }
 
-/// A folder is not: one that happens to have a tenant's name must not change what is voided.
+/// Whether `word` looks like a file. Folders do not count: a folder that happens to have a tenant's
+/// name must not change what is voided.
 fn is_like_file(word: &str) -> bool {
     is_named_like_file(word)
         || Path::new(word)
