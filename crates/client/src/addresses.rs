@@ -1,7 +1,7 @@
 //! Chooses among the addresses of a host name.
 //!
-//! Invariant: after a request without an answer, the next connection begins with the following
-//! address. Otherwise one that accepts connections and hangs would hide all others.
+//! Invariant: after an unanswered request, the next connection starts with the next address.
+//! Otherwise an address that accepts connections and hangs would hide all others.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,17 +15,17 @@ pub(crate) struct Addresses(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// What the last connection tried first.
+    /// The address that the last connection tried first.
     preferred: Option<SocketAddr>,
     /// Concurrent requests fail together, and must move on by one address only.
     has_failed: bool,
 }
 
 impl State {
-    /// Puts the address first that is to be tried first.
+    /// Moves the next address to try to the front.
     fn order(&mut self, all: &mut [SocketAddr]) {
         if let Some(preferred) = self.preferred.filter(|address| all.contains(address)) {
-            // A name server may shuffle them.
+            // A name server may shuffle the addresses.
             all.sort_unstable();
             let at =
                 all.partition_point(|address| *address < preferred) + usize::from(self.has_failed);
@@ -46,7 +46,7 @@ impl Resolve for Addresses {
     }
 }
 
-/// A request that is not answered yet. It has failed if it is dropped so, as at a deadline.
+/// Guards a request in flight. Dropping the guard early, as at a deadline, records a failure.
 pub(crate) struct Unanswered<'a>(Option<&'a Addresses>);
 
 impl Addresses {
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failures_lead_through_all_addresses_and_an_answer_keeps_one() {
+    fn failures_rotate_addresses_and_success_keeps_the_current_one() {
         let addresses = Addresses::default();
         let first = |order: [u16; 3]| {
             let mut all = order.map(|port| SocketAddr::from(([127, 0, 0, 1], port)));

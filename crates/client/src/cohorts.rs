@@ -1,6 +1,6 @@
 //! The cohorts of a tenant: how many of the ids that are new in a bucket come back.
 //!
-//! Invariant: the answer says whether it is exact, as that of usage does.
+//! Invariant: every answer says whether it is exact.
 
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +15,7 @@ use super::usage::UsageRequest;
 pub struct Cohort {
     /// The beginning of the bucket in RFC 3339, with the offset of the zone.
     pub from: String,
-    /// Its end, which is excluded.
+    /// The bucket's end, which is excluded.
     pub to: String,
     /// At `k`, how many of the ids were seen `k` buckets later, up to the end of the period. The
     /// first is the size of the cohort.
@@ -32,7 +32,7 @@ pub struct TenantCohorts {
     pub tz: String,
     /// One for each bucket in order, also those without ids.
     pub cohorts: Vec<Cohort>,
-    /// Whether it includes everything that the read requires.
+    /// Whether the answer includes everything that the read requires.
     pub exact: bool,
     /// The partitions whose events are not included, because none of their counters answered.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -40,7 +40,7 @@ pub struct TenantCohorts {
     /// Whether the tenant is erased.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub erased: bool,
-    /// Why the buckets may not be those that were meant.
+    /// Warnings of a possibly mistaken period or step.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }

@@ -14,13 +14,13 @@ use super::cause;
 /// The retryable statuses below 500: request timeout and too many requests.
 const TRY_AGAIN: [u16; 2] = [408, 429];
 
-/// The type of the one conflict that passes by itself.
+/// The problem type of the only transient 409.
 const REOPENING_TYPE: &str = "urn:headcount:problem:reopening";
 
 /// The type of the problem that refuses a scan.
 const SCAN_TOO_LARGE_TYPE: &str = "urn:headcount:problem:scan-too-large";
-/// What this client puts before the detail of that problem. A field for the type would break the
-/// patterns of callers.
+/// Marks the detail of a refused scan. A new field for the problem type would break callers'
+/// patterns.
 const SCAN_TOO_LARGE: &str = "The scan is too large. ";
 
 /// The type of the problem that asks for an upgrade, and what this client adds to its detail.
@@ -32,18 +32,19 @@ const EXPIRED_TYPE: &str = "urn:headcount:problem:expired";
 /// Appended to the detail of that problem, followed by the horizon and a closing parenthesis.
 const EXPIRED_BEFORE: &str = " (expired before ";
 
-/// How the type of each problem of a coordinator begins.
+/// The prefix of all problem types that a coordinator sends.
 pub(super) const TYPE_PREFIX: &str = "urn:headcount:problem:";
-/// What this client adds to the detail of another server's refusal, likewise.
+/// Marks the detail of an error response from a server other than Headcount.
 const FOREIGN: &str = ", in a response that is not from Headcount";
-/// What it adds after that if the other server asks for a password.
+/// Follows [`FOREIGN`] if that server asks for a password.
 const ASKS_FOR_PASSWORD: &str = ". A proxy asks for basic authentication. If the service needs no \
     API key, put the right user and password into the URL. A request can't have both a password \
     and a key, so otherwise have the proxy let requests with Authorization: Bearer pass, or use an \
     address behind it.";
-/// The code of a coordinator's answer to a password. Another key would not help.
+/// The error code with which a coordinator rejects basic authentication. Another key would not
+/// help.
 const PASSWORD_SENT: &str = "password-sent";
-/// Words of [`ASKS_FOR_PASSWORD`], and of that answer in releases without the code.
+/// Occurs in [`ASKS_FOR_PASSWORD`], and in the rejection by releases without [`PASSWORD_SENT`].
 const BASIC: &str = "basic authentication";
 /// The statuses with which a proxy refuses a request for its size, as a coordinator may.
 const TOO_LARGE: [u16; 3] = [413, 414, 431];
@@ -105,7 +106,7 @@ pub enum ClientError {
     /// The node did not perform the operation that an operator requested.
     #[error("the node did not perform the operation: {0}")]
     Coordinator(String),
-    /// The response is not one of a coordinator.
+    /// The response is not a valid coordinator response.
     #[error("the response is not from a coordinator: {0}")]
     Unexpected(String),
 }
@@ -117,8 +118,8 @@ impl ClientError {
         matches!(self, Self::NoAnswer(_) | Self::Unavailable { .. })
     }
 
-    /// Whether something else than a coordinator has answered: a redirect, a login page, another
-    /// site. That says nothing of the request, and another URL may take it.
+    /// Whether the response came from another server: a redirect, a login page, another site. The
+    /// request may still be valid, and succeed at another URL.
     #[must_use]
     pub fn is_foreign(&self) -> bool {
         match self {
@@ -127,8 +128,8 @@ impl ClientError {
         }
     }
 
-    /// Whether a post was too large (413) or too slow (408). If it has several items, they are then
-    /// posted in two halves instead of again.
+    /// Whether a post was too large (413) or too slow (408). A post of several items is then split
+    /// in half instead of being retried.
     #[must_use]
     pub fn asks_for_halves(&self) -> bool {
         matches!(
@@ -170,8 +171,8 @@ impl ClientError {
         }
     }
 
-    /// Adds to the `detail` of a refusal what the user of a command can do about it. A node can
-    /// only name the header that it misses.
+    /// Appends advice for command-line users to an error's `detail`. The node itself can only name
+    /// the missing header.
     #[must_use]
     pub fn with_remedy(status: u16, detail: String) -> String {
         let remedy = match status {
@@ -325,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_succeed_later_is_told_from_what_will_not() {
+    fn errors_are_classified_as_retryable_or_final() {
         for (status, again) in [
             (500, true),
             (502, true),
@@ -372,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn a_redirect_is_named() {
+    fn a_redirect_error_names_its_target() {
         let headers = headers(LOCATION, "https://b/items");
         let error = refusal(301, "Moved Permanently", &headers, b"");
         let text = "redirected with 301 to https://b/items: redirects are not followed; use the \
@@ -381,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn the_wait_is_in_seconds_or_until_a_date() {
+    fn retry_after_accepts_seconds_or_a_date() {
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(784_111_770);
         for (value, wait) in [
             ("7", Some(7)),

@@ -13,19 +13,19 @@ use super::public::{PublicClient, endpoint};
 pub struct FlaggedItems {
     /// `refused`, `left-out` or `warned`.
     pub outcome: String,
-    /// Why.
+    /// Why the items were flagged.
     pub reason: String,
-    /// Their tenant, if it is known and the key may see it.
+    /// The tenant, if known and visible to the API key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
-    /// Their number.
+    /// The number of items.
     pub items: u64,
     /// The number of posts that were refused before their items were known.
     pub posts: u64,
-    /// A field of theirs that was ignored.
+    /// The name of an ignored field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub field: Option<String>,
-    /// Time since the last of them, in milliseconds.
+    /// Time since the latest occurrence, in milliseconds.
     pub last_ms_ago: u64,
     /// What the reason means, and what to do.
     pub advice: String,

@@ -59,8 +59,8 @@ pub fn cause(error: &reqwest::Error) -> String {
     with_tls_remedy(cause.to_string())
 }
 
-/// Adds what to do, if an error's text is that of a refused certificate. rustls has no types for
-/// some of these.
+/// Appends advice to a certificate error. Matches the text, because rustls has no types for some of
+/// these errors.
 #[must_use]
 pub fn with_tls_remedy(error: String) -> String {
     const REMEDIES: [(&str, &str); 4] = [

@@ -1,6 +1,6 @@
 //! Reads that cover many tenants or many ids in one request.
 //!
-//! Invariant: they are strong, so an answer is exact.
+//! Invariant: these reads use strong consistency, so their answers are exact.
 
 use serde::Deserialize;
 

@@ -20,16 +20,16 @@ pub(super) const PAGE_LIMIT_MAX: usize = 10_000;
 /// A meter of a tenant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MeterNames {
-    /// Its name.
+    /// The meter's name.
     pub meter: String,
     /// The names of the dimensions of its readings.
     pub dimensions: Vec<String>,
 }
 
-/// What to read of a meter.
+/// A query of one meter.
 #[derive(Debug, Clone, Default)]
 pub struct MeterRequest {
-    /// Its name.
+    /// The meter's name.
     pub meter: String,
     /// The period, between any instants. Its `measure` is `sum`, `count`, `max`, `latest` or
     /// `digest` here; `sum` if absent. For `distinct`, see
@@ -44,14 +44,14 @@ pub struct MeterRequest {
     pub limit: Option<usize>,
 }
 
-/// Whose meter to read.
+/// The tenants that a meter query covers.
 #[derive(Debug, Clone)]
 pub enum MeterTenants {
-    /// That of this tenant.
+    /// A single tenant.
     One(String),
-    /// Those of all tenants that have the meter.
+    /// All tenants that have the meter.
     All {
-        /// What the names begin with.
+        /// The prefix of the tenant names.
         prefix: String,
         /// The least total of a tenant that is listed, as a decimal.
         at_least: Option<String>,
@@ -62,11 +62,11 @@ pub enum MeterTenants {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct MeterBucket {
-    /// Its beginning in RFC 3339, with the offset of the zone.
+    /// The bucket's beginning in RFC 3339, with the offset of the zone.
     pub from: String,
-    /// Its end, which is excluded.
+    /// The bucket's end, which is excluded.
     pub to: String,
-    /// Its amount, as a decimal. Without readings, `max` and `latest` have none.
+    /// The bucket's amount, as a decimal. Without readings, `max` and `latest` have none.
     pub value: Option<String>,
 }
 
@@ -98,7 +98,7 @@ pub struct MeterUsage {
     /// Whether the tenant is erased.
     #[serde(default)]
     pub erased: bool,
-    /// Why the buckets may not be those that were meant.
+    /// Warnings of a possibly mistaken period or step.
     #[serde(default)]
     pub warnings: Vec<String>,
 }
@@ -119,7 +119,7 @@ pub struct MeterPage {
     pub exact: bool,
     /// The partitions whose readings are not included, because none of their counters answered.
     pub missing_partitions: Vec<u16>,
-    /// Why the buckets, the meter or a dimension may not be those that were meant.
+    /// Warnings of a possibly mistaken period, meter or dimension.
     pub warnings: Vec<String>,
 }
 
@@ -160,8 +160,8 @@ impl PublicClient {
         Ok(asked.map_err(|error| explain(&route.target, error))?.meters)
     }
 
-    /// Returns the first page of a meter, or that of a `cursor`. Give each page the same `to`: its
-    /// default moves every quarter of an hour.
+    /// Returns the page of a meter at `cursor`, or the first page. Pass the same `to` for every
+    /// page, because the default advances every quarter of an hour.
     ///
     /// # Errors
     /// [`ClientError`]; also if the release of the coordinator has no readings.
@@ -213,7 +213,7 @@ impl PublicClient {
 }
 
 impl MeterRequest {
-    /// Ends the period where a page ends it, unless it has an end.
+    /// Pins an open-ended period to the end that `page` used.
     pub fn keep_period_of(&mut self, page: &MeterPage) {
         if let Some(last) = page
             .tenants
@@ -311,7 +311,7 @@ impl MeterRequest {
     }
 }
 
-/// Checks names of meters and dimensions. A comma or a colon in one would ask another question.
+/// Validates meter and dimension names. A comma or colon would change the query's meaning.
 pub(super) fn check_names<'n>(
     mut names: impl Iterator<Item = &'n String>,
 ) -> Result<(), ClientError> {
@@ -328,7 +328,8 @@ pub(super) fn where_params(filters: &[(String, String)]) -> Query {
     filters.iter().map(param).collect()
 }
 
-/// Checks that a page does not lead to itself. Its cursor is opaque, so no more can be said.
+/// Checks that the next cursor differs from the requested one. Cursors are opaque, so their order
+/// cannot be checked.
 pub(super) fn check_cursor_moves(
     asked: Option<&str>,
     next: Option<&str>,
@@ -343,10 +344,10 @@ pub(super) fn check_cursor_moves(
 }
 
 impl MeterPage {
-    /// Checks that the page continues no other tenant than the `last` of the earlier pages.
+    /// Checks that continued groups belong to `last`, the last tenant of the earlier pages.
     ///
     /// # Errors
-    /// If it does, as its groups would then be billed to the wrong tenant.
+    /// If the page continues another tenant, whose groups would be billed to the wrong tenant.
     pub fn check_after(&self, last: Option<&str>) -> Result<(), ClientError> {
         match &self.continued {
             Some((tenant, _)) if Some(tenant.as_str()) != last => Err(ClientError::Unexpected(

@@ -54,7 +54,7 @@ impl NodeUrl {
         }
     }
 
-    /// Whether it has a user or a password, which take the header `Authorization`.
+    /// Whether the URL has a user or password, which occupy the `Authorization` header.
     #[must_use]
     pub fn has_login(&self) -> bool {
         self.base.authority().contains('@')
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_are_urls_and_sockets() {
+    fn urls_and_socket_paths_are_parsed() {
         for (text, base) in [
             ("http://a", "http://a/"),
             ("https://a/b//", "https://a/b/"),
@@ -154,7 +154,7 @@ mod tests {
         }
     }
 
-    /// The other users of reqwest rely on the same division of their timeout.
+    /// reqwest divides the connect timeout among addresses. Our other clients rely on that too.
     #[tokio::test]
     async fn an_address_that_drops_packets_does_not_hide_the_next() {
         use tokio::net::{TcpListener, TcpSocket, TcpStream};

@@ -27,22 +27,22 @@ const REJECTIONS: [&str; 7] = [
 pub struct PostOutcome {
     /// The number of accepted items; all of them are durable.
     pub accepted: u64,
-    /// How many of them were not counted before, if the service tells.
+    /// The number of accepted items that were new, if the service reports it.
     pub new: Option<u64>,
     /// The errors of the items that were not accepted, with the index of their line.
     pub item_errors: Vec<(usize, String)>,
-    /// Of readings, if the service tells `new`.
+    /// Present for a post of readings, if the service reports `new`.
     pub misses: Option<Misses>,
 }
 
 /// The readings of a post that may not count as they were sent.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub struct Misses {
-    /// Their id had their revision already, with another value or other dimensions.
+    /// Readings that repeat a stored revision with another value or other dimensions.
     pub conflicting: u64,
-    /// Their id is voided.
+    /// Readings whose id is voided.
     pub voided: u64,
-    /// Their id had a greater revision.
+    /// Readings whose id already has a greater revision.
     pub outranked: u64,
 }
 
@@ -60,7 +60,7 @@ pub struct ReadingsOutcome {
 /// A post that was not acknowledged.
 #[derive(Debug)]
 pub struct FailedPost {
-    /// Why.
+    /// The cause.
     pub error: ClientError,
     /// Whether its items may count nevertheless.
     pub may_count: bool,
@@ -167,7 +167,7 @@ impl PublicClient {
     /// Takes the readings with the ids of items in NDJSON out of all meters, for ever.
     ///
     /// # Errors
-    /// Those of [`Self::post_readings`].
+    /// As for [`Self::post_readings`].
     pub async fn post_reading_voids(
         &self,
         body: Bytes,

@@ -40,7 +40,7 @@ pub struct CountsRequest {
 pub struct TenantCount {
     /// The tenant.
     pub tenant: String,
-    /// Its count.
+    /// The tenant's count.
     pub count: u64,
     /// Whether the count includes everything that the read requires.
     pub exact: bool,
@@ -53,63 +53,64 @@ pub struct TenantCount {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CounterStatus {
-    /// Its name.
+    /// The counter's name.
     pub name: String,
-    /// The partition that it holds, if there are several.
+    /// The partition that the counter holds, if there are several.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub partition: Option<u16>,
-    /// `joining` or `leaving` while that partition moves to it or from it.
+    /// `joining` or `leaving` while that partition moves to or from the counter.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub moving: Option<String>,
     /// `complete`, `incomplete` or `unreachable`.
     pub state: String,
-    /// Why it is unreachable or incomplete.
+    /// Why the counter is unreachable or incomplete.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// Time since it reported that it may lack items, in milliseconds.
+    /// Time since the counter reported that it may lack items, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub incomplete_ms: Option<u64>,
-    /// What it does to become complete.
+    /// The counter's current catch-up activity.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub catch_up: Option<String>,
-    /// From whom it received what it lacked the last time, and why it lacked that.
+    /// The source and cause of the last catch-up.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_catch_up: Option<String>,
-    /// Time since then, in milliseconds.
+    /// Time since the last catch-up, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_catch_up_ms_ago: Option<u64>,
-    /// Why it takes nothing from its queue.
+    /// Why the counter has stopped consuming its queue.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
-    /// The promise that the type of its queue does not keep. This is no fault.
+    /// A guarantee that the queue type lacks. This is not a fault.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub caveat: Option<String>,
-    /// What is wrong with its queue.
+    /// What is wrong with the counter's queue.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
-    /// The number of items that it counts; `None` if it does not answer.
+    /// The number of items that the counter counts; `None` if it does not answer.
     pub items: Option<u64>,
-    /// Time since it last announced itself, in milliseconds; `None` if it was never heard.
+    /// Time since the counter last announced itself, in milliseconds; `None` if it was never heard.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_seen_ms_ago: Option<u64>,
-    /// How far it is behind, in milliseconds.
+    /// How far the counter is behind, in milliseconds.
     pub lag_ms: Option<u64>,
-    /// The number of messages in its queue.
+    /// The number of messages in the counter's queue.
     pub queue_messages: Option<u64>,
-    /// The size of its files, in bytes.
+    /// The size of the counter's files, in bytes.
     pub disk_bytes: Option<u64>,
-    /// Its memory that grows with the number of items, in bytes.
+    /// The counter's memory that grows with the number of items, in bytes.
     pub memory_bytes: Option<u64>,
-    /// Its part of `memory-mb` that would keep posts fast, in bytes, if it has outgrown its own.
+    /// The share of `memory-mb` that would keep posts fast, in bytes, if the counter needs more.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory_wanted_bytes: Option<u64>,
     /// Readings since its start that repeated a revision with other values or dimensions, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub conflicting_readings: Option<u64>,
-    /// When its node's certificate expires, in milliseconds since the Unix epoch, if it has one.
+    /// When the node's TLS certificate expires, in milliseconds since the Unix epoch, if it
+    /// has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate_expires_ms: Option<u64>,
-    /// Its release.
+    /// The counter's release.
     pub version: Option<String>,
 }
 
@@ -120,7 +121,7 @@ pub struct Growth {
     pub tenants: Vec<TenantGrowth>,
     /// The new items and readings of all tenants.
     pub new: u64,
-    /// Duration of the time in which they were counted, until now, in seconds.
+    /// The length of the observation window, which ends now, in seconds.
     pub seconds: u64,
     /// Whether the numbers of single tenants are estimated.
     pub approximate: bool,
@@ -131,7 +132,7 @@ pub struct Growth {
 pub struct TenantGrowth {
     /// The tenant.
     pub tenant: String,
-    /// Its new items.
+    /// The tenant's new items.
     pub new: u64,
 }
 
@@ -140,9 +141,9 @@ pub struct TenantGrowth {
 pub enum HealthCheck {
     /// Whether the process runs.
     Runs,
-    /// Whether it accepts posts and reads can be exact.
+    /// Whether the node accepts posts and reads can be exact.
     Ready,
-    /// Whether it accepts posts.
+    /// Whether the node accepts posts.
     ReadyForWrites,
     /// Whether reads can be exact.
     ReadyForReads,
@@ -186,7 +187,7 @@ pub struct Nodes {
     pub last_backup_ms: Option<u64>,
     /// Why the coordinator takes no events and readings, if its clock is wrong.
     pub wrong_clock: Option<String>,
-    /// What is not possible until all nodes have agreed on the newest format; absent after that.
+    /// The features that are unavailable until all nodes agree on the newest format, if any.
     #[serde(default)]
     pub older_format: Option<String>,
     /// The coordinator that decides a cluster's spends, while one holds the lock.
@@ -278,7 +279,7 @@ impl PublicClient {
         })
     }
 
-    /// Sends an API key with each request; an empty one is none.
+    /// Sends an API key with each request. An empty key sends nothing.
     ///
     /// # Errors
     /// [`ClientError::Key`] if the key can't be sent.
@@ -368,7 +369,7 @@ impl PublicClient {
         self.ask(request).await
     }
 
-    /// Returns the counts of any number of tenants. Several requests are sent if one is too small.
+    /// Returns the counts of any number of tenants. A long list is split into several requests.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -451,7 +452,7 @@ impl Answer {
             .map_err(|error| ClientError::Unexpected(error.to_string()))
     }
 
-    /// Checks that it is a success.
+    /// Turns an unsuccessful response into an error.
     pub(super) fn check(&self) -> Result<(), ClientError> {
         let Self {
             status,

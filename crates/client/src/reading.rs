@@ -17,13 +17,13 @@ const VALUE_CHARS_MAX: usize = 1_024;
 /// The service would take a smaller number of milliseconds for seconds.
 const UNIX_MS_MIN: u128 = 100_000_000_000;
 
-/// Amounts that count once for their id. It serializes as the API takes it.
+/// Amounts that count once per id. Serializes to the API's request format.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Reading {
-    /// Whose it is.
+    /// The tenant.
     pub tenant: String,
-    /// What counts once. The ids of readings are apart from those of items.
+    /// The deduplication id. Readings and items have separate id namespaces.
     pub id: String,
     /// When it happened. If absent, revision 0 gets the time at which it is added.
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "unix_ms")]
@@ -50,8 +50,8 @@ impl Reading {
         }
     }
 
-    /// Sets the amount of a meter: an integer, a text like `"0.0125"`, or a type that prints so. A
-    /// float stands for the shortest decimal that reads back as it.
+    /// Sets the amount of a meter: an integer, a string like `"0.0125"`, or any type that displays
+    /// as a decimal. A float becomes the shortest decimal that round-trips.
     #[must_use]
     pub fn value(mut self, meter: impl Into<String>, amount: impl ToString) -> Self {
         self.values.insert(meter.into(), amount.to_string());
@@ -79,7 +79,7 @@ impl Reading {
         self
     }
 
-    /// Checks the reading, and gives it the time `now` if it may lack one.
+    /// Validates the reading, and defaults the time of revision 0 to `now`.
     pub(super) fn prepare(&mut self, now: SystemTime) -> Result<(), String> {
         self.dimensions.retain(|_, text| !text.is_empty());
         if !(1..=VALUES_MAX).contains(&self.values.len()) {

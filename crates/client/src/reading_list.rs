@@ -1,7 +1,7 @@
 //! The readings of a tenant, page by page.
 //!
-//! Invariant: a page is of the tenant that was asked for, and its cursor is not that of its
-//! request. An entry stays the JSON that the service wrote until it is decoded.
+//! Invariant: a page belongs to the requested tenant, and advances the cursor. Entries keep the
+//! service's raw JSON until they are decoded.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -43,15 +43,15 @@ pub struct ReadingsRequest {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ListedReading {
-    /// Its id, unless the service keeps only the hash of that.
+    /// The reading's id, unless the service stores only its hash.
     pub id: Option<String>,
-    /// Its time, in RFC 3339 and UTC.
+    /// The reading's time, in RFC 3339 and UTC.
     pub time: String,
-    /// Its revision.
+    /// The reading's revision.
     pub revision: u64,
     /// By meter, the amounts that count, as decimals.
     pub values: BTreeMap<String, String>,
-    /// Its dimensions by name.
+    /// The reading's dimensions by name.
     pub dimensions: BTreeMap<String, String>,
 }
 
@@ -69,7 +69,7 @@ pub struct ReadingsPage {
     pub missing_partitions: Vec<u16>,
     /// Whether the tenant is erased.
     pub erased: bool,
-    /// Why the period may not be the one that was meant.
+    /// Warnings of a possibly mistaken period.
     pub warnings: Vec<String>,
     /// The horizon, at which a list without `from` begins if readings have expired.
     pub expired_before: Option<String>,
@@ -95,7 +95,7 @@ pub(super) struct Listed<E> {
 }
 
 impl<E> Listed<E> {
-    /// Checks that it answers the request with this tenant and cursor.
+    /// Checks that the page belongs to `tenant` and advances past `cursor`.
     pub(super) fn check(&self, tenant: &str, cursor: Option<&str>) -> Result<(), ClientError> {
         if self.tenant == tenant {
             check_cursor_moves(cursor, self.next_cursor.as_deref())
@@ -122,7 +122,7 @@ impl ReadingsPage {
 
     fn of_body(body: Vec<u8>, tenant: &str, cursor: Option<&str>) -> Result<Self, ClientError> {
         let mut body = String::from_utf8(body).map_err(unexpected)?;
-        // A proxy may have indented it. Inside strings, JSON has no line ends.
+        // A proxy may have pretty-printed the body. JSON strings contain no raw line breaks.
         if body.trim_end().contains('\n') {
             body.retain(|character| !matches!(character, '\n' | '\r'));
         }
@@ -156,8 +156,8 @@ fn unexpected(why: impl ToString) -> ClientError {
 }
 
 impl PublicClient {
-    /// Returns the first page of a tenant's readings, or that of a `cursor`. Each page is as of its
-    /// own moment, and an entry that does not change is in exactly one.
+    /// Returns the page of a tenant's readings at `cursor`, or the first page. Pages are read at
+    /// different times; an unchanged entry appears in exactly one page.
     ///
     /// # Errors
     /// [`ClientError`]; also if the release of the coordinator does not list readings.

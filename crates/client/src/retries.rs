@@ -19,12 +19,12 @@ const BACKOFF_MAX: Duration = Duration::from_secs(2);
 /// The longest `Retry-After` that is obeyed. A proxy's page for maintenance may ask for an hour.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(10);
 
-/// Why a coordinator is left alone, and for how long.
+/// The cause and length of a coordinator's backoff.
 #[derive(Debug, Clone)]
 struct Pause {
     since: Instant,
     backoff: Duration,
-    /// Its `Retry-After`.
+    /// The response's `Retry-After`.
     asked: Duration,
     error: ClientError,
 }
@@ -50,7 +50,7 @@ impl Pause {
     }
 }
 
-/// The coordinators of a client, by number. Its requests share what they learn about them.
+/// The backoff state of each coordinator, by index, shared by all requests of a client.
 #[derive(Debug)]
 pub(crate) struct Coordinators {
     current: usize,
@@ -116,7 +116,7 @@ impl Retries {
         }
     }
 
-    /// Takes the error of an attempt. Returns the delay before the next one.
+    /// Records a failed attempt. Returns the delay before the next attempt.
     ///
     /// # Errors
     /// The error, if a retry can't succeed or there is no time for one.
@@ -195,7 +195,7 @@ impl Retries {
             0 | 1 => self.limit,
             _ => self.limit.saturating_sub(now - self.begun),
         };
-        // A coordinator that hangs must not use up the turn of the others.
+        // Try every coordinator once, even past the time limit.
         let has_turn = self.failures < pauses.len() && wait.is_zero();
         if let Some(pause) = pause_of(node).filter(|_| !has_turn)
             && (left.is_zero() || pause.asked.saturating_sub(now - pause.since) > left)
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_retry_after_counts_as_the_limit() {
+    fn a_long_retry_after_is_clamped() {
         let an_hour = unavailable(Some(3_600 * SECOND));
         assert_eq!(
             delays(25 * SECOND, Duration::ZERO, &an_hour),
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_timeout_is_retried_once_unless_nothing_is() {
+    fn a_timeout_is_retried_once_unless_retries_are_off() {
         let timeout = ClientError::NoAnswer("timed out".into());
         assert_eq!(delays(SECOND, 60 * SECOND, &timeout).len(), 1);
         assert_eq!(delays(Duration::ZERO, Duration::ZERO, &timeout), []);

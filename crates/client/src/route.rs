@@ -27,9 +27,9 @@ const NEEDS_RETENTION: &str = "the release of the service can't expire readings 
                                the path";
 const NEEDS_RANKINGS: &str =
     "the release of the service has no rankings yet, so upgrade the service";
-/// How a release without rankings begins to refuse one.
+/// The start of the error from a release without rankings.
 const UNKNOWN_TOP: &str = "Unknown parameter \"top\"";
-/// How a release without rolling windows begins to refuse one.
+/// The start of the error from a release without rolling windows.
 const UNKNOWN_WINDOW: &str = "Unknown parameter \"window\"";
 
 /// The target of a request, relative to the address of a coordinator.
@@ -100,7 +100,7 @@ impl Route {
         Ok(Self::of(&[tenant, meter], by_path, by_query))
     }
 
-    /// This one has no twin with a query, so its caller checks the name in the answer.
+    /// This route has no query-string variant, so the caller checks the name in the answer.
     pub(super) fn meter_of_all(meter: &str) -> Result<Self, ClientError> {
         Ok(Self {
             target: format!("meters/{}", encoded(meter)?),
@@ -130,7 +130,7 @@ impl Route {
     }
 }
 
-/// Explains the refusal at `target` of a release that lacks a feature, or names in queries.
+/// Explains an error from an older release that lacks the feature or route at `target`.
 pub(super) fn explain(target: &str, mut error: ClientError) -> ClientError {
     match &mut error {
         ClientError::Refused {

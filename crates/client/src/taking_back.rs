@@ -17,17 +17,17 @@ use super::route::{Route, explain};
 /// Timeout of a reopening, which may rewrite a whole store.
 const REOPEN_TIMEOUT: Duration = Duration::from_secs(6 * 3_600);
 
-/// What an erasure would meet.
+/// The result of an erasure's dry run.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
 pub struct ErasurePreview {
     /// Whether the tenant is erased already.
     pub erased: bool,
-    /// Whether the service can give the name back. A cluster can't.
+    /// Whether the service can reopen an erased tenant. A cluster can't.
     pub can_reopen: bool,
 }
 
-/// How far the counters are with their last purge.
+/// The progress of the latest purge on all counters.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
 pub struct PurgeStatus {
@@ -37,19 +37,19 @@ pub struct PurgeStatus {
     pub counters: Vec<CounterPurge>,
 }
 
-/// How far one counter is with its last purge.
+/// The progress of the latest purge on one counter.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
 pub struct CounterPurge {
-    /// Its name.
+    /// The counter's name.
     pub name: String,
-    /// The partition that it holds, if there are several.
+    /// The partition that the counter holds, if there are several.
     pub partition: Option<u16>,
-    /// Whether it is still purging.
+    /// Whether the counter is still purging.
     pub running: bool,
-    /// About how many keys it has still to read, erased or not.
+    /// The approximate number of keys left to scan, erased or not.
     pub keys_left: u64,
-    /// Why it has not purged.
+    /// Why the counter has not purged.
     pub problem: Option<String>,
 }
 
@@ -103,8 +103,8 @@ impl PublicClient {
         }
     }
 
-    /// Gives an erased name back, empty. That takes as long as a purge. Returns `false` if the
-    /// tenant was not erased.
+    /// Reopens an erased tenant with no data, which takes as long as a purge. Returns `false` if
+    /// the tenant was not erased.
     ///
     /// # Errors
     /// [`ClientError`]; always in a cluster.
@@ -124,7 +124,7 @@ impl PublicClient {
         self.take_back(self.http.post(url)).await
     }
 
-    /// Returns how far the counters are with their last purge.
+    /// Returns the progress of the latest purge.
     ///
     /// # Errors
     /// [`ClientError`].

@@ -1,6 +1,6 @@
 //! The list of tenants, page by page.
 //!
-//! Invariant: the cursor of a page comes after that of its request, so no page is listed twice.
+//! Invariant: cursors strictly ascend, so no page is listed twice.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +10,7 @@ use super::public::{PublicClient, TenantCount, endpoint};
 /// A request for a page of tenants.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct TenantsRequest {
-    /// What the names begin with.
+    /// The prefix of the tenant names.
     pub prefix: Option<String>,
     /// The `next_cursor` of the previous page.
     pub cursor: Option<String>,

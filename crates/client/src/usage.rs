@@ -1,6 +1,6 @@
-//! The usage of a tenant in a period, and that of all tenants page by page.
+//! Reads the usage in a period, for one tenant or page by page for all tenants.
 //!
-//! Invariant: each tenant's usage says whether it is exact, also apart from its page.
+//! Invariant: each tenant's usage carries its own `exact` flag, so it can be used without its page.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ pub(super) type Query = Vec<(&'static str, String)>;
 pub struct UsageRequest {
     /// The beginning: a date in `tz`, or an instant.
     pub from: String,
-    /// The end, which is excluded; that of the present quarter-hour if absent.
+    /// The exclusive end; by default the end of the current quarter-hour.
     pub to: Option<String>,
     /// `15m`, `hour`, `day`, `week`, `month` or `year`; one bucket if absent.
     pub step: Option<String>,
@@ -75,7 +75,7 @@ impl UsageRequest {
 /// Which page of tenants to read.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct UsagePageRequest {
-    /// What the names begin with.
+    /// The prefix of the tenant names.
     pub prefix: Option<String>,
     /// The `next_cursor` of the previous page.
     pub cursor: Option<String>,
@@ -95,11 +95,11 @@ impl UsagePageRequest {
 /// A part of a period.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bucket {
-    /// Its beginning in RFC 3339, with the offset of the zone.
+    /// The bucket's beginning in RFC 3339, with the offset of the zone.
     pub from: String,
-    /// Its end, which is excluded.
+    /// The bucket's end, which is excluded.
     pub to: String,
-    /// The number of its ids.
+    /// The number of the bucket's ids.
     pub count: u64,
 }
 
@@ -112,11 +112,11 @@ pub struct TenantUsage {
     pub measure: String,
     /// The time zone.
     pub tz: String,
-    /// The ids of the whole period, each once. For `distinct`, that is not the sum of the buckets.
+    /// The distinct total of the period. For `distinct`, this is not the sum of the buckets.
     pub total: u64,
     /// All buckets in order, also those without ids.
     pub buckets: Vec<Bucket>,
-    /// Whether it includes everything that the read requires.
+    /// Whether the answer includes everything that the read requires.
     pub exact: bool,
     /// The partitions whose events are not included, because none of their counters answered.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -124,7 +124,7 @@ pub struct TenantUsage {
     /// Whether the tenant is erased. Pages have no such tenants.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub erased: bool,
-    /// Why the buckets may not be those that were meant.
+    /// Warnings of a possibly mistaken period or step.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
@@ -145,9 +145,9 @@ pub struct UsagePage {
 /// Usage in rolling windows. It serializes as the API answers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rolling<T> {
-    /// Each bucket counts the ids of so many steps that end with it, also before the period.
+    /// The window length in steps. A window ends with its bucket, and may start before the period.
     pub window: u32,
-    /// The buckets. A total is still that of the period.
+    /// The buckets. Totals still cover only the period.
     #[serde(flatten)]
     pub usage: T,
 }
@@ -186,7 +186,8 @@ impl PublicClient {
         self.scan(&route.target, OF_TENANT, request.query()).await
     }
 
-    /// The same in windows of `window` steps. That needs a `step`, and the measure `distinct`.
+    /// Returns a tenant's usage in rolling windows of `window` steps. Requires a `step` and the
+    /// measure `distinct`.
     ///
     /// # Errors
     /// [`ClientError`]; also if the release of the coordinator has no rolling windows.
@@ -216,7 +217,8 @@ impl PublicClient {
         Ok(listed.into())
     }
 
-    /// The same in windows of `window` steps. That needs a `step`, and the measure `distinct`.
+    /// Returns a page of usage in rolling windows of `window` steps. Requires a `step` and the
+    /// measure `distinct`.
     ///
     /// # Errors
     /// [`ClientError`]; also if the release of the coordinator has no rolling windows.
@@ -235,7 +237,7 @@ impl PublicClient {
         })
     }
 
-    /// Reads what may need a scan of events. Errors call it `operation`.
+    /// Sends a read that may scan events. `operation` names the read in errors.
     pub(super) async fn scan<T: DeserializeOwned>(
         &self,
         target: &str,

@@ -149,8 +149,8 @@ pub(super) async fn settle(
     }
 }
 
-/// Returns the slowest counter unless all have what they should have: in each partition, those that
-/// answered before the run have gained the same, and all partitions together `items`.
+/// Returns the slowest counter, or `None` once the run has settled: the replicas of each partition
+/// that answered before the run have grown equally, and the partitions' growth adds up to `items`.
 fn first_behind<'a>(
     before: &'a [CounterStatus],
     now: &[CounterStatus],
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn counts_that_are_what_was_acknowledged_are_exact() {
+    fn counts_equal_to_acknowledged_ids_are_exact() {
         let found = compare("p", &[], &[3, 0], &stats(&[3, 0], &[1, 0]));
         assert_eq!(found.wrong, 0);
         assert!(found.exact);
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_in_doubt_may_count() {
+    fn unacknowledged_ids_may_count() {
         let found = compare("p", &[], &[5], &stats(&[3], &[2]));
         assert!(!found.exact);
         assert_eq!(found.wrong, 0);
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_have_settled_once_all_have_everything_together() {
+    fn partitions_have_settled_once_their_growth_adds_up() {
         let counter = |name: &str, partition, items| CounterStatus {
             name: name.to_owned(),
             partition: Some(partition),

@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn no_answer_in_time_gives_the_connection_up() {
+    async fn a_timeout_closes_the_connection() {
         let mut connection = connection(&[""], Duration::from_millis(20)).await;
         let slow = connection.ask(REQUEST).await;
         assert!(matches!(slow, Err(RequestError::TimedOut(20))), "{slow:?}");
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_more_or_less_than_an_answer_breaks_it() {
+    async fn truncated_or_excess_response_bytes_break_the_connection() {
         let mut more = connection(
             &["HTTP/1.1 200 OK\r\ncontent-length: 1\r\n\r\nab"],
             TEST_TIMEOUT,

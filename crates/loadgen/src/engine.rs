@@ -76,7 +76,7 @@ pub(super) fn run(
         thread::Builder::new().name("bench".to_owned()).spawn(drive)
     };
     let threads: Vec<_> = (0..threads).map(spawn).collect();
-    // Ends when every thread has dropped its sender, because all of its connections are there.
+    // Each thread drops its sender once fully connected, which ends the loop below.
     drop(connecting);
     failures.iter().for_each(|error| shared.fail(error));
     if let Some(error) = threads.iter().find_map(|thread| thread.as_ref().err()) {
@@ -122,8 +122,8 @@ fn resolve(node_url: &NodeUrl) -> Result<SocketAddress, BenchError> {
         .ok_or_else(|| unknown("no address"))
 }
 
-/// Drives the connections of thread `number` until all of them have ended. `connecting` takes the
-/// reason why one can't be established, and is dropped when all are.
+/// Drives the connections of thread `number` to their end. Sends connect errors to `connecting`,
+/// and drops that sender once all connections are established.
 fn drive(
     shared: &Arc<Shared>,
     number: u32,

@@ -17,7 +17,7 @@ use super::options::BenchOptions;
 /// filled in later.
 const LENGTH_DIGITS: usize = 8;
 
-/// Events of a connection that have the same second.
+/// The number of a connection's events that share one timestamp.
 const EVENTS_PER_SECOND: u64 = 100;
 
 /// Kind of the requests.
@@ -236,7 +236,7 @@ impl RequestGenerator {
     }
 }
 
-/// Appends the time of day of a second, and the end of its event.
+/// Appends `second` as a time of day, and closes the event's JSON object.
 fn push_time(bytes: &mut Vec<u8>, second: u64) {
     let mut text = *b"00:00:00Z\"}";
     let parts = [second / 3600 % 24, second / 60 % 60, second % 60];

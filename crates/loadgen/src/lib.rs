@@ -103,8 +103,8 @@ pub enum BenchError {
     Unwritten(#[from] io::Error),
 }
 
-/// Generates load on the coordinator at `url` and writes the results to `output`. An empty `key` is
-/// none.
+/// Generates load on the coordinator at `url` and writes the results to `output`. An empty `key`
+/// sends no API key.
 ///
 /// # Errors
 /// Nothing could be measured, or the counts are wrong.
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_plain_url_is_refused() {
+    fn unsupported_urls_are_refused() {
         for url in [
             "",
             "unix:a",

@@ -131,7 +131,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn defaults_are_those_of_the_help() {
+    fn defaults_match_the_help() {
         let options = parse(&[]).expect("valid");
         assert_eq!(options.connections, 64);
         assert_eq!(options.tenants, 1_000);
@@ -142,7 +142,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_is_not_allowed_is_refused() {
+    fn invalid_options_are_refused() {
         for args in [
             ["--duplicates", "1.1"],
             ["--rate", "0"],

@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_says_what_is_odd_only_if_it_is() {
+    fn the_table_lists_only_anomalies_that_occurred() {
         let text = report(|report| report.text());
         assert!(
             text.contains("requests           1,000           500/s"),
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn no_time_is_no_rate() {
+    fn zero_duration_gives_a_zero_rate() {
         assert_eq!(per_second(5, 0.0), 0.0);
         assert_eq!(per_second(1, 3.0), 0.3);
     }

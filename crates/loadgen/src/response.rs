@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cant_be_read_is_an_error() {
+    fn unparsable_responses_are_errors() {
         let chunked = b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n";
         assert_eq!(head(chunked), Err(ResponseError::NoLength));
         let long = b"HTTP/1.1 200 OK\r\ncontent-length: 99999999999\r\n\r\n";

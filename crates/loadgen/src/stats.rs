@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn no_latency_is_too_long_to_note() {
+    fn extreme_latencies_are_recorded() {
         let mut stats = LoadStats::new(1).expect("statistics");
         stats.took(Duration::ZERO);
         stats.took(Duration::from_secs(100_000));

@@ -50,7 +50,7 @@ pub(super) struct Shared {
     pub(super) started: AtomicU64,
     /// Whether the run has failed; no request starts after that.
     pub(super) stop: AtomicBool,
-    /// The reason.
+    /// The first error of the run.
     pub(super) error: Mutex<Option<BenchError>>,
 }
 
@@ -123,7 +123,7 @@ impl Worker {
             base, authority, ..
         } = &*self.shared.recipe;
         let request = format!("GET {base}/readyz HTTP/1.1\r\nHost: {authority}\r\n\r\n");
-        // The next measured request reports a server that fails.
+        // Ignore a failed probe: the next measured request reports a failing server.
         let _ = self.connection.ask(request.as_bytes()).await;
     }
 

@@ -33,8 +33,8 @@ const PROBLEM_BYTES_MAX: usize = 64 * 1024;
 /// The status of a response that denies a request.
 const UNAUTHORIZED: u16 = 401;
 
-/// How often a denied request is signed again: for the challenge of a node that was started again,
-/// and because other requests of this process may have overtaken it.
+/// Maximum times that a denied request is signed again. A restarted node has a new challenge, and
+/// concurrent requests of this process may overtake the request.
 const SIGNED_AGAIN_MAX: usize = 3;
 
 /// A request to send.
@@ -54,7 +54,7 @@ pub(crate) struct Address {
 struct Inner {
     http: reqwest::Client,
     base: Url,
-    /// The counter that is meant; `None` for whatever node is there.
+    /// The target counter; `None` accepts any node at the address.
     name: Option<HeaderValue>,
     proof: Proof,
 }
@@ -69,7 +69,7 @@ impl Address {
     ) -> Result<Self, ClientError> {
         let name = HeaderValue::from_str(name.as_str());
         let name = name.map_err(|_| ClientError::Url(url.to_owned()))?;
-        // Only what a person types may lack the scheme.
+        // Announced URLs need a scheme; only an operator's input may omit it.
         NodeUrl::parse_with_scheme(url)?;
         Self::of(Some(name), url, authentication, pool)
     }
@@ -140,8 +140,8 @@ impl Address {
         Ok(answered.response)
     }
 
-    /// Posts a request that must not be processed twice, and whose answer is no longer than a
-    /// problem. The caller limits the wait.
+    /// Posts a request that must not be processed twice. The response is limited to
+    /// [`PROBLEM_BYTES_MAX`]. The caller sets the timeout.
     pub(crate) async fn post_once<A: Message>(
         &self,
         path: &str,
@@ -179,8 +179,7 @@ impl Address {
         decode(&body).map_err(unknown)
     }
 
-    /// Sends a request until it is not denied for its challenge. Returns the response once its head
-    /// has arrived, if it reports success.
+    /// Sends an idempotent request. Returns a successful response once its head has arrived.
     async fn send(&self, path: &str, sent: Sent) -> Result<Answered, RequestFailure> {
         let mut signed_again = 0;
         loop {

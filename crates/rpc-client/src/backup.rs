@@ -1,7 +1,7 @@
 //! An operator's client that gets backups from a node.
 //!
-//! Invariant: the parts of a backup are the node's own, in order; nothing follows an error. Of the
-//! files of this machine, the client reads only the one that nodes write for it.
+//! Invariant: a backup's parts come from the node, in order, and end at the first error. The only
+//! local file that the client reads is the node's operator secret.
 
 use std::path::Path;
 use std::time::Duration;
@@ -28,7 +28,7 @@ const BEGIN_TIMEOUT: Duration = Duration::from_secs(120);
 const BUSY_PAUSE: Duration = Duration::from_millis(200);
 const BUSY_PAUSES_MAX: u32 = 25;
 
-/// Timeout for the path of a secret.
+/// Timeout for asking a node where its secret file is.
 const SECRET_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Timeout for the report of a complete backup.
@@ -37,10 +37,10 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for a plan, for which a coordinator asks all counters.
 pub(crate) const PLAN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Asks the node at `url` what there is to back up. `None` if its release can't tell.
+/// Asks the node at `url` for its backup plan. `None` if the node's release has no plans.
 ///
 /// # Errors
-/// As of [`request_backup`].
+/// As for [`request_backup`].
 pub async fn request_backup_plan(
     url: &str,
     secret: Option<&ClusterSecret>,
@@ -58,8 +58,8 @@ pub async fn request_backup_plan(
     }
 }
 
-/// Requests a backup from the node at `url`, without the runs that `request` names. Without
-/// `secret` it uses the one that the node has for operators on its machine.
+/// Requests a backup from the node at `url`, omitting the runs that `request` names. `secret`
+/// defaults to the node's local operator secret.
 ///
 /// # Errors
 /// If the URL is invalid, or the node refuses or does not answer.
@@ -92,7 +92,7 @@ pub async fn request_backup(
 /// Tells the node at `url` that the backup which began at `taken_at_ms` is complete.
 ///
 /// # Errors
-/// As of [`request_backup`].
+/// As for [`request_backup`].
 pub async fn report_backup(
     url: &str,
     secret: Option<&ClusterSecret>,
@@ -108,7 +108,7 @@ pub async fn report_backup(
     answer.map(drop).map_err(refused)
 }
 
-/// The secret that the node has for operators on its machine.
+/// Reads the secret file that the node writes for local operators.
 async fn local_secret(url: &str) -> Result<ClusterSecret, ClientError> {
     let address = Address::of_operator(url, None)?;
     let file = address.ask(BACKUP_PATH, Sent::Get, SECRET_TIMEOUT).await;

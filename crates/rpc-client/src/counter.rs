@@ -4,15 +4,15 @@
 //! answer in time is reported as unreachable. The queries that wait are limited: in number here, in
 //! time at the counter. A query that does not have to wait never queues behind queries that do.
 //!
-//! Every query first requests what the counter has: a single item, a list or a whole position in a
-//! request of its own, counts in groups (`query_batcher.rs`). If the requirement is known to be
-//! covered, that request does not wait at the counter. Other queries let the counter wait for a
-//! moment, in separate requests and groups; a counter that delays its commits then commits at once.
-//! Only a query that is not covered then, and may wait longer, becomes a request that the counter
-//! answers once it covers the requirement. The number of such requests is limited. Further queries
-//! wait here for a permit and repeat the first request meanwhile, so that the requests with a
-//! permit keep no query from an answer that is available. A query that requires a barrier has a
-//! request of its own from the start.
+//! A query starts with an *early* request for the counter's current state. Counts are batched
+//! (`query_batcher.rs`); an item, a list or a whole position is sent alone. If the requirement is
+//! known to be covered, the early request does not wait at the counter. Other early requests are
+//! sent separately and wait briefly, which makes a counter with delayed commits commit at once.
+//!
+//! A query that is still not covered, and has time left, sends a *late* request: a long poll that
+//! returns once the requirement is covered. Late requests need a permit. A query that waits for a
+//! permit keeps repeating its early request, so permit holders never block an available answer. A
+//! query that requires a barrier is sent alone from the start.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,7 +52,7 @@ const ABANDONED_GRACE: Duration = Duration::from_millis(100);
 /// Timeout for a snapshot to begin, and for each part of it.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How an earlier release refuses a kind of request that it does not know.
+/// The error text with which an earlier release rejects an unknown request kind.
 const UNKNOWN_REQUEST: &str = "unknown variant";
 
 /// A counter that is queried over HTTP.
@@ -80,8 +80,8 @@ impl RemoteCounter {
         Ok(Self::with(name, address, batchers))
     }
 
-    /// The same for one of several counters of a node. Their clients share requests for counts, so
-    /// they must have the same `authentication`.
+    /// A client of one of a node's several counters. These clients batch their count queries
+    /// together, so all must have the same `authentication`.
     ///
     /// # Errors
     /// If `url` is not an HTTP URL.
@@ -108,12 +108,12 @@ impl RemoteCounter {
         }
     }
 
-    /// Whether the counter is known to cover this, from earlier answers.
+    /// Whether earlier answers show that the counter covers `batches`.
     fn is_known(&self, batches: &Requirement) -> bool {
         self.known.lock().covers(batches)
     }
 
-    /// Requests what the counter has, in a request of its own.
+    /// Sends the early request without batching.
     async fn look_up<Q: RemoteQuery>(
         &self,
         query: &Q,
@@ -180,7 +180,7 @@ trait RemoteQuery: Query {
     /// Decodes the response to such a request.
     fn decode(&self, body: &[u8]) -> Result<Answer<Self::Value>, RequestFailure>;
 
-    /// Requests what the counter has.
+    /// Sends the early request, for the counter's current state.
     fn request_early(
         &self,
         counter: &RemoteCounter,
@@ -191,7 +191,7 @@ trait RemoteQuery: Query {
     }
 }
 
-/// The counter's refusal, if a response that is no answer contains one.
+/// Decodes an [`Expired`] refusal from a body that is not an answer.
 fn refusal(body: &[u8]) -> Option<RequestFailure> {
     let Expired { expired_before } = Expired::decode(body).ok()?;
     Some(RequestFailure::Answer(QueryError::Expired(expired_before)))
@@ -373,7 +373,7 @@ async fn next_part(response: &mut Response) -> Result<Option<Bytes>, QueryError>
 
 #[cfg(feature = "test-util")]
 impl RemoteCounter {
-    /// The permits of requests that wait, and of queries that wait for such a permit or have one.
+    /// The semaphores for late requests, and for queries that hold or await a late permit.
     #[must_use]
     pub fn waiting_permits(&self) -> (&tokio::sync::Semaphore, &tokio::sync::Semaphore) {
         (&self.permits.waiting, &self.permits.waiting_here)
@@ -424,7 +424,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn queries_that_come_together_go_together() {
+    async fn concurrent_queries_are_batched() {
         const CALLERS: usize = 100;
         let mut server = scripted_server().await;
         let remote = remote("c1", &server.url, None);
@@ -453,7 +453,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_not_covered_waits_alone_and_holds_up_nobody() {
+    async fn an_uncovered_query_waits_without_blocking_others() {
         let mut server = scripted_server().await;
         let remote = remote("c1", &server.url, None);
         let mut waits = counts(&remote, required(1, LONG));
@@ -528,7 +528,7 @@ mod waiting_tests {
     use crate::scripted_server::scripted_server;
 
     #[tokio::test]
-    async fn what_waits_in_its_group_holds_up_no_query_that_need_not() {
+    async fn a_waiting_group_does_not_block_immediate_queries() {
         let mut server = scripted_server().await;
         let remote = remote("c1", &server.url, None);
         let mut waits = counts(&remote, required(1, LONG));

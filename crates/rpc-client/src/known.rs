@@ -1,13 +1,13 @@
 //! A lower bound of what a remote counter covers, according to its answers. It determines which
 //! queries do not have to wait.
 //!
-//! Invariant: it is a hint that no answer relies on, and holds only what the answers of the
-//! counter's last incarnation reported.
+//! Invariant: the bound is only a hint, on which no answer relies, and comes only from answers of
+//! the counter's latest incarnation.
 
 use headcount_model::Requirement;
 use headcount_rpc::Coverage;
 
-/// The known coverage; see the module.
+/// The batches that a counter's latest incarnation has reported as covered.
 #[derive(Default)]
 pub(crate) struct KnownCoverage {
     life: u64,
@@ -15,7 +15,7 @@ pub(crate) struct KnownCoverage {
 }
 
 impl KnownCoverage {
-    /// Whether the counter will cover this, unless it has restarted or has lost something.
+    /// Whether the counter covers `requirement`, barring a restart or data loss.
     pub(crate) fn covers(&self, requirement: &Requirement) -> bool {
         requirement.iter().all(|(partition, epoch, required)| {
             let covered = self.covered.get(partition, epoch);
@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn what_one_life_covered_is_known_until_the_next() {
+    fn known_coverage_resets_with_a_new_incarnation() {
         let mut known = KnownCoverage::default();
         assert!(known.covers(&Requirement::default()), "nothing is required");
         assert!(!known.covers(&up_to(1, 1)));

@@ -31,7 +31,7 @@ impl LossClient {
         })
     }
 
-    /// Returns what would be accepted now.
+    /// Returns the losses that can be accepted now.
     ///
     /// # Errors
     /// If the coordinator does not answer, or can't make a plan.

@@ -1,9 +1,8 @@
 //! Limits for requests to one remote counter: how many may be in flight, and how long each may wait
 //! there.
 //!
-//! Invariant: a request that is answered at once or after a moment never waits behind one that
-//! waits for coverage. A query without a permit for the latter has an answer when its time is up,
-//! at the latest.
+//! Invariant: an early request (for the current state) never queues behind a late request (a long
+//! poll for coverage). A query that gets no late permit is still answered by its deadline.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +39,7 @@ const ASK_AGAIN_INTERVAL: Duration = Duration::from_millis(500);
 /// still prove a barrier.
 const PROVING_MAX: usize = 16;
 
-/// The permits; see the module.
+/// Separate concurrency limits for one counter's early, late and barrier requests.
 pub(crate) struct RequestPermits {
     look_ups: Arc<Semaphore>,
     moments: Arc<Semaphore>,
@@ -61,7 +60,7 @@ impl Default for RequestPermits {
     }
 }
 
-/// A query that has or waits for a permit to wait, as counted in the metric.
+/// Counts a query in the metric while the query holds or awaits a late permit.
 struct WaitingQuery<'c> {
     _here: SemaphorePermit<'c>,
 }
@@ -88,8 +87,8 @@ impl RequestPermits {
         permit(&self.proving, deadline).await
     }
 
-    /// A permit for a request of what the counter has, and how long that request may wait: not at
-    /// all if the counter is known to cover the requirement.
+    /// Returns a permit for an early request, and the request's wait: zero if the counter is known
+    /// to cover the requirement.
     pub(crate) async fn early(
         &self,
         is_known: bool,

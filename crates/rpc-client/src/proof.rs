@@ -1,4 +1,4 @@
-//! How requests to a node prove that they come from its cluster, and its answers that they do.
+//! Mutual authentication of requests and responses between the nodes of a cluster.
 //!
 //! Invariant: the secret itself goes only to nodes of releases that can't check signatures.
 
@@ -11,11 +11,11 @@ use headcount_auth::{ANSWER_HEADER, Asker, ClusterSecret, Exchange, RequestHead}
 /// How requests to a node prove that they come from its cluster.
 #[derive(Debug, Clone)]
 pub enum Authentication {
-    /// They need not: the cluster has no secret.
+    /// No authentication: the cluster has no secret.
     None,
-    /// They are signed with the secret, and so are their answers.
+    /// Requests and responses are signed with the secret.
     Signed(ClusterSecret),
-    /// They show the secret, because the node's release can't check signatures.
+    /// Requests carry the secret itself, because the node's release can't check signatures.
     Shown(ClusterSecret),
 }
 
@@ -25,7 +25,7 @@ impl From<Option<ClusterSecret>> for Authentication {
     }
 }
 
-/// What requests to one node are sent with.
+/// The credentials for requests to one node.
 #[derive(Debug)]
 pub(crate) enum Proof {
     None,
@@ -46,7 +46,7 @@ impl Proof {
         !matches!(self, Self::None)
     }
 
-    /// The header `Authorization` of a request, and what its response must refer to.
+    /// Returns a request's `Authorization` header, and the state for verifying the response.
     pub(crate) fn give(&self, head: &RequestHead<'_>) -> (Option<HeaderValue>, Option<Exchange>) {
         let (text, exchange) = match self {
             Self::None => return (None, None),
@@ -64,7 +64,7 @@ impl Proof {
         (value, exchange)
     }
 
-    /// Takes the challenge of a denied request. Returns whether the request can be signed for it.
+    /// Stores the challenge of a 401. Returns whether the request can be signed again.
     pub(crate) fn learn(&self, denied: &Response) -> bool {
         let challenge = denied.headers().get(WWW_AUTHENTICATE);
         match (self, challenge) {
@@ -77,19 +77,19 @@ impl Proof {
     }
 }
 
-/// A number for an asker. Two askers with one number would only have to sign some requests again.
+/// A random id for an [`Asker`]. A collision only causes some requests to be signed again.
 fn random() -> u64 {
     getrandom::u64().unwrap_or_default()
 }
 
-/// A response, and the request that it must refer to if that was signed.
+/// A response, with the state for verifying its signature if the request was signed.
 pub(crate) struct Answered {
     pub response: Response,
     pub exchange: Option<Exchange>,
 }
 
 impl Answered {
-    /// Checks the signature of a response, whose body is none if it is streamed.
+    /// Verifies the response's signature. `body` is `None` for a streamed response.
     pub(crate) fn check(&self, body: Option<&[u8]>) -> Result<(), RequestFailure> {
         let Some(exchange) = &self.exchange else {
             return Ok(());

@@ -34,7 +34,7 @@ struct PendingQuery {
     answer: oneshot::Sender<CountsResult>,
 }
 
-/// Whom the requests of a batcher are for.
+/// The target of a batcher's requests.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Recipient {
     /// The counter that its address names.
@@ -47,7 +47,7 @@ pub(crate) enum Recipient {
 pub(crate) struct Batchers {
     /// Counts that are known to be covered, or must not wait.
     pub at_once: QueryBatcher,
-    /// The other counts.
+    /// Counts that may wait briefly for coverage.
     pub shortly: QueryBatcher,
 }
 
@@ -146,8 +146,8 @@ async fn run(address: Address, to: Recipient, mut queue: mpsc::Receiver<PendingQ
     }
 }
 
-/// The next group: `first` and as many of the next queries as fit, without those of callers that
-/// are gone. Also returns the query that did not fit.
+/// Builds a group from `first` and as many queued queries as fit, skipping cancelled queries. Also
+/// returns the query that did not fit.
 fn gather(
     first: PendingQuery,
     tenants_max: usize,
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_are_bounded_and_lose_nobody() {
+    fn groups_are_bounded_and_drop_no_query() {
         assert_eq!(groups(&[(1, 0); 600]), [256, 256, 88]);
         assert_eq!(groups(&[(1_000, 0); 5]), [2, 2, 1]);
         assert_eq!(groups(&[(1, 0), (5_000, 0), (1, 0), (1, 0)]), [1, 1, 2]);
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_gone_is_not_asked_for() {
+    fn cancelled_queries_are_not_sent() {
         let (first, gone) = asked(1, 0);
         drop(gone);
         let (second, _stays) = asked(1, 0);

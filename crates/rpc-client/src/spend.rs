@@ -44,7 +44,7 @@ impl SpendClient {
         authorities: Option<&str>,
     ) -> Result<Self, ClientError> {
         Ok(Self {
-            // A turn answers many spends at once, whose connections are needed again right away.
+            // The holder answers spends in bursts, and the connections are reused right away.
             pool: ConnectionPool::keeping(IN_FLIGHT_MAX, authorities)?,
             secret,
             holder: Mutex::default(),

@@ -185,7 +185,7 @@ async fn every_query_is_answered_as_by_the_counter_itself() {
 }
 
 #[tokio::test]
-async fn a_query_waits_there_until_it_is_covered() {
+async fn a_query_waits_at_the_counter_until_covered() {
     let (log, _, url) = node().await;
     let remote = Arc::new(remote("c1", &url, secret(SECRET)));
     log.append(batch(1, &["a"])).await.expect("appended");
@@ -231,7 +231,7 @@ async fn a_query_waits_there_until_it_is_covered() {
 }
 
 #[tokio::test]
-async fn a_wrong_secret_or_another_counter_is_as_good_as_none() {
+async fn a_wrong_secret_or_counter_name_is_unreachable() {
     let (_log, _, url) = node().await;
     let error = |name, secret| {
         let remote = remote(name, &url, secret);
@@ -296,7 +296,7 @@ async fn ask_all(
 }
 
 #[tokio::test]
-async fn queries_that_wait_keep_no_other_from_its_answer() {
+async fn waiting_queries_do_not_block_other_queries() {
     let (log, _, url) = node().await;
     let remote = Arc::new(remote("c1", &url, secret(SECRET)));
     log.append(batch(1, &["a"])).await.expect("appended");
@@ -370,7 +370,7 @@ async fn counters_of_one_node_share_a_request_and_answer_for_themselves() {
     let read = remotes.iter().map(|remote| remote.read(&query, &anything));
     let read = futures_util::future::join_all(read).await.into_iter();
     let counts: Vec<_> = read.map(|answer| Ok(answer?.value[0][0])).collect();
-    // A request of its own would have failed as a whole, with a status of HTTP.
+    // An unbatched request would have failed with an HTTP status instead.
     let absent = QueryError::Unreachable("c1-p2 is not at this address any more".into());
     assert_eq!(counts, [Ok(1), Ok(0), Err(absent)]);
 }

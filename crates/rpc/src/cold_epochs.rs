@@ -1,8 +1,8 @@
-//! Cold epochs in answers: a digest stands for them, and they are listed only for a node that
-//! computes another digest from what it knows.
+//! Answers summarize cold epochs as a digest. A node lists the epochs only if its own digest
+//! differs.
 //!
-//! Invariant: pages that end without an error are exactly the epochs for which the digest stands,
-//! whatever happened to the counter between them.
+//! Invariant: a listing that ends without an error matches the digest exactly, even if the counter
+//! changed between pages.
 
 use serde::{Deserialize, Serialize};
 
@@ -16,14 +16,14 @@ pub const PAGE_EPOCHS_MAX: usize = 16_384;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ColdEpochs {
-    /// It names them like the others, which is all that earlier releases understand.
+    /// Lists cold epochs like other epochs. Earlier releases understand only this form.
     #[default]
     Named,
-    /// It has their [digest](crate::Coverage::cold).
+    /// Reports only the cold epochs' [digest](crate::Coverage::cold).
     Digest,
-    /// It names no epoch at all, because nobody will look at them.
+    /// Lists no epochs at all, because the caller does not need any.
     Omitted,
-    /// It has their digest, and names nothing but the next of them after this one.
+    /// Reports the digest, and lists only the page of cold epochs after this key.
     Page(Option<Box<EpochKey>>),
 }
 
@@ -41,7 +41,7 @@ pub struct ColdPages {
 }
 
 impl ColdPages {
-    /// The pages of the epochs for which `digest` stood in an answer.
+    /// Starts listing the epochs that an answer summarized as `digest`.
     #[must_use]
     pub fn new(digest: EpochsDigest) -> Self {
         Self {
@@ -78,7 +78,7 @@ impl ColdPages {
 }
 
 impl QueryError {
-    /// The error of a query for cold epochs that are not those of the counter any more.
+    /// The error for cold epochs that changed during a listing.
     #[must_use]
     pub fn cold_epochs_changed() -> Self {
         Self::Unreachable("its cold epochs changed while they were read".into())

@@ -14,12 +14,12 @@ pub const ERASED_PAGE_MAX: usize = 1_000;
 /// How long a counter may take for a reply. A purge begins with up to two flushes.
 pub const ERASURE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What a store has taken back. Of two replicas, the greater one has seen more of that.
+/// A summary of a store's erasures and voids. The replica with the greater value has seen more.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct TakenBack {
     /// The number of erased tenants.
     pub erased: u64,
-    /// The number of voids of the others.
+    /// The number of voids in tenants that are not erased.
     pub voids: u64,
     /// The [digest](headcount_model::ErasedTenants::digest) of the erased tenants.
     pub digest: u64,
@@ -35,25 +35,24 @@ impl TakenBack {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ErasureRequest {
-    /// Lists those after this name, or the first ones.
+    /// Lists erased tenants after this name, or from the start.
     List(Option<TenantName>),
-    /// Begins to remove their keys from the files.
+    /// Starts removing erased tenants' keys from the files.
     Purge,
-    /// The same, and gives this name back at the end. Only the counter of a service that runs alone
-    /// does that.
+    /// Purges, then reopens this tenant. Only a standalone service supports this.
     Reopen(TenantName),
     /// Like `Purge`, and also removes the versions of readings that no longer count.
     PurgeReadings,
-    /// Only reports.
+    /// Reports the purge's progress, and changes nothing.
     Progress,
 }
 
 /// The reply to any [`ErasureRequest`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ErasureReply {
-    /// The listed tenants, ascending. Fewer than [`ERASED_PAGE_MAX`] are the last ones.
+    /// The listed tenants, ascending. A page shorter than [`ERASED_PAGE_MAX`] is the last.
     pub tenants: Vec<TenantName>,
-    /// The state of the last purge. It has a problem if erased tenants exist and none has begun in
-    /// this incarnation.
+    /// The state of the last purge. Reports a problem if erased tenants exist and no purge has
+    /// started in this incarnation.
     pub purge: PurgeProgress,
 }

@@ -49,7 +49,7 @@ pub trait Answers<Q: Query>: Send + Sync {
 /// The pending answer of one counter.
 pub type Answering<'a, Q> = BoxFuture<'a, Result<Answer<<Q as Query>::Value>, QueryError>>;
 
-/// A counter that coordinators can query. The module documents the contract.
+/// A local or remote counter that coordinators can query, under the [crate's contract](crate).
 pub trait Replica:
     Answers<CountsQuery> + Answers<ContainsQuery> + Answers<ListQuery> + Answers<UsageQuery>
 where
@@ -73,19 +73,18 @@ where
     /// Returns the counter's status, without waiting.
     fn status(&self) -> BoxFuture<'_, Result<Status, QueryError>>;
 
-    /// Returns the [`GROWTH_TENANTS`] tenants that grow fastest. A counter that does not know them
-    /// returns none.
+    /// Returns the [`GROWTH_TENANTS`] fastest-growing tenants. The default returns none.
     fn growth(&self) -> BoxFuture<'_, Result<Growth, QueryError>> {
         std::future::ready(Ok(Growth::default())).boxed()
     }
 
-    /// Carries out a request about erased tenants. A counter that knows no erasure has none.
+    /// Handles a request about erased tenants. The default reports no erased tenants.
     fn erasure(&self, _request: ErasureRequest) -> BoxFuture<'_, Result<ErasureReply, QueryError>> {
         std::future::ready(Ok(ErasureReply::default())).boxed()
     }
 
-    /// What answers its queries about readings. Without it they fail. It is no supertrait, because
-    /// implementations that are older than readings must compile.
+    /// The handler of meter queries, which fail if this is `None`. A supertrait would break
+    /// implementations that predate readings.
     fn meters(&self) -> Option<&dyn Answers<MeterQuery>> {
         None
     }
@@ -93,7 +92,7 @@ where
 
 /// A query that any [`Replica`] can be asked.
 pub trait ReplicaQuery: Query {
-    /// Has `replica` [answer](Answers::read) it.
+    /// Sends this query to `replica`'s [`Answers::read`].
     fn ask<'a>(
         &'a self,
         replica: &'a dyn Replica,
@@ -133,7 +132,7 @@ impl ReplicaQuery for MeterQuery {
 /// All erased tenants of a counter.
 ///
 /// # Errors
-/// It does not answer.
+/// If the counter does not answer.
 pub async fn erased_tenants(replica: &dyn Replica) -> Result<ErasedTenants, QueryError> {
     let (mut listed, mut after) = (ErasedTenants::default(), None);
     loop {
@@ -187,7 +186,7 @@ pub enum BackupRefused {
 #[serde(rename_all = "snake_case")]
 pub enum QueryError {
     /// The counter does not cover the requirement, and the limit of waiting queries is reached.
-    /// Within a group of queries it is sent as unreachable, as which earlier releases treat it.
+    /// Within a group this is sent as `Unreachable`, which is how earlier releases treat it.
     #[error("too many queries are waiting for the counter")]
     #[serde(skip)]
     Busy,
@@ -210,18 +209,18 @@ pub enum QueryError {
 /// The status that a counter reports.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
-    /// Its name.
+    /// The counter's name.
     pub name: String,
-    /// Whether it has everything that it should have.
+    /// Whether the counter has all the data that it should have.
     pub complete: bool,
     /// Tenants with items or readings: an estimate if there are more than 16,384.
     pub tenants: u64,
     /// Items counted, over all tenants.
     pub items: u64,
-    /// Epochs in its position, over all partitions.
+    /// Epochs in the counter's position, over all partitions.
     pub epochs: u64,
-    /// The epoch that it applied last, with its greatest sequence; `None` if it has applied none in
-    /// this incarnation.
+    /// The epoch that the counter applied last, with its greatest sequence; `None` if it has
+    /// applied none in this incarnation.
     pub last_applied: Option<(String, u64)>,
     /// Ranges of sequences known to be missing.
     pub holes: u64,
@@ -237,44 +236,44 @@ pub struct Status {
     pub disk_bytes: u64,
     /// Bytes of memory that grow with the stored data.
     pub memory_bytes: u64,
-    /// Sorted runs in its store.
+    /// Sorted runs in the counter's store.
     pub runs: u64,
     /// Why the counter may not have everything, as its log reported in this incarnation; `None`
     /// once it is complete. Release 0.1.0 does not know this field and the next, and ignores them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub doubt: Option<String>,
-    /// Time since that was reported, in milliseconds.
+    /// Time since `doubt` was reported, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub doubt_ms_ago: Option<u64>,
     /// Why the counter takes nothing from its queue, for the rest of this incarnation or while its
     /// disk is full, and what the operator can do. The counter still answers queries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
-    /// Why it is not connected to the broker; `None` while it is.
+    /// Why the counter is not connected to the broker; `None` while it is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disconnected: Option<String>,
     /// What the counter does, or waits for, to become complete; `None` once it is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub catch_up: Option<String>,
-    /// From whom it received what it lacked the last time, and why it lacked that; `None` if that
-    /// never happened in this incarnation.
+    /// The source and cause of the last catch-up; `None` if this incarnation had none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_catch_up: Option<String>,
-    /// Time since then, in milliseconds.
+    /// Time since the last catch-up, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_catch_up_ms_ago: Option<u64>,
-    /// Batches that it has applied in this incarnation; 0 from a release that does not report it.
+    /// Batches that the counter has applied in this incarnation; 0 from a release that does not
+    /// report it.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub applied: u64,
-    /// Items that it had counted before, in this incarnation; 0 from a release that does not report
-    /// them.
+    /// Duplicate items in this incarnation; 0 from a release that does not report them.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub duplicates: u64,
-    /// Mean duration of its last commits, in microseconds; 0 if there were none, or from a release
-    /// that does not report it.
+    /// Mean duration of the counter's last commits, in microseconds; 0 if there were none, or from
+    /// a release that does not report it.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub commit_us: u64,
-    /// The memory limit of its store that would keep posts fast; 0 if the present one does.
+    /// The memory limit of the counter's store that would keep posts fast; 0 if the present one
+    /// does.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub memory_wanted_bytes: u64,
     /// Readings that contradicted a known version, in this incarnation.
@@ -292,26 +291,27 @@ pub struct Status {
     /// The instant before which the counter's readings have expired.
     #[serde(default, skip_serializing_if = "Horizon::is_none")]
     pub horizon: Horizon,
-    /// When its node's certificate expires, in milliseconds since the Unix epoch, if it has one.
+    /// When the node's TLS certificate expires, in milliseconds since the Unix epoch, if it
+    /// has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate_expires_ms: Option<u64>,
     /// When the last complete backup that its node knows of began, in milliseconds since the Unix
     /// epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_backup_ms: Option<u64>,
-    /// Its release; empty for one that does not report it.
+    /// The counter's version; empty if its release does not report one.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub version: String,
 }
 
 impl Status {
-    /// Whether it has everything that it should have, and no batch is missing in between.
+    /// Whether the counter is complete and has no sequence gaps.
     #[must_use]
     pub fn is_whole(&self) -> bool {
         self.complete && self.holes == 0
     }
 
-    /// Why it may lack items, as far as it knows.
+    /// The known reason why the counter may lack items.
     #[must_use]
     pub fn lack(&self) -> Option<String> {
         let holes = Some(self.holes).filter(|&holes| holes > 0);

@@ -13,14 +13,14 @@ use headcount_model::{MeterAnswer, MeterQuestion};
 /// Requests a page of a meter or of a list, the meters of a tenant, or the versions of an id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MeterQuery {
-    /// Which of these.
+    /// The kind of query, with its parameters.
     pub question: MeterQuestion,
     /// The name of the API key that asks.
     pub key: Option<String>,
 }
 
 impl MeterQuery {
-    /// Whose share of a counter's long scans it uses.
+    /// The fair-share bucket that this query's long scans are charged to.
     #[must_use]
     pub fn share(&self) -> Share {
         let tenant = self.question.tenant();

@@ -19,7 +19,7 @@ pub trait Query: Clone + Send + Sync + 'static {
     /// What one counter answers.
     type Value: Serialize + DeserializeOwned + Send + 'static;
 
-    /// How long a counter may work on it. Zero for a query that takes a few reads of the disk.
+    /// The counter's time limit for executing the query. Zero if a few disk reads suffice.
     const WORK_TIME_MAX: Duration = Duration::ZERO;
 
     /// Whether an answer that was received has the form that this query requests.
@@ -48,12 +48,12 @@ pub struct ContainsQuery {
     pub hash: ItemHash,
 }
 
-/// Whether an item is counted.
+/// The answer to a [`ContainsQuery`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Contains {
-    /// Whether it is.
+    /// Whether the item is counted.
     pub counted: bool,
-    /// Whether it is voided, and will therefore never count.
+    /// Whether the item is voided, and will therefore never count.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub voided: bool,
 }
@@ -105,7 +105,7 @@ pub struct ReadRequirement {
     /// later barrier of the same epoch also counts. A barrier that came with a snapshot, or before
     /// a restart, proves nothing about the queue.
     pub barriers: Vec<BatchId>,
-    /// How long the counter may wait until the answer covers that.
+    /// How long the counter may wait for the batches and barriers.
     #[serde(rename = "wait_ms", with = "wait_ms")]
     pub wait: Duration,
     /// Whether the answer reports all that it covers, or only the epochs that changed in the
@@ -132,9 +132,8 @@ pub struct Revision {
 }
 
 impl Revision {
-    /// Whether a counter that was in this state, and is in the state `later`, still has everything
-    /// that it had. Otherwise it is in another incarnation, or its machine was restored with its
-    /// memory.
+    /// Whether the state `later` includes all data of this state. False after a new incarnation, or
+    /// after the machine was restored from a memory snapshot.
     #[must_use]
     pub fn leads_to(self, later: Self) -> bool {
         self.life == later.life && self.commits <= later.commits
@@ -171,7 +170,7 @@ pub struct Answer<T> {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Coverage {
     /// The counter's current incarnation: random, new at every start and after every loss that its
-    /// log reports. The counter may have lost since what it held in an earlier incarnation.
+    /// log reports. Data from an earlier incarnation may have been lost.
     pub life: u64,
     /// Whether every required barrier has passed through the counter's own queue in this
     /// incarnation.
@@ -194,7 +193,7 @@ pub struct Coverage {
     /// its release does not report the ID. Release 0.1.0 does not know this field and ignores it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub loss: Option<LossId>,
-    /// What the counter has taken back, of any tenants.
+    /// The counter's erasures and voids, over all tenants.
     #[serde(default, skip_serializing_if = "TakenBack::is_nothing")]
     pub taken_back: TakenBack,
 }

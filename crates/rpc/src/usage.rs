@@ -1,7 +1,7 @@
 //! The query for usage, and its answer.
 //!
-//! Invariant: a query that exists is within the limits, and its answer has the counts of its shape
-//! for each tenant. It has boundaries only: counters know neither zones nor clocks.
+//! Invariant: every constructed query is within the limits, and its answer has the shape's counts
+//! for each tenant. Queries carry only bucket boundaries: counters know neither zones nor clocks.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ pub struct UsageQuery {
     tenants: Vec<TenantName>,
     period: Period,
     measure: Measure,
-    /// Releases that do not know it would ignore it, so any but the plain one has its own path.
+    /// Older releases would ignore this field, so shapes other than `Plain` use a separate path.
     #[serde(skip_serializing_if = "is_plain")]
     shape: Shape,
     /// The name of the API key that asks. Releases that do not know the field ignore it.
@@ -38,7 +38,7 @@ fn is_plain(shape: &Shape) -> bool {
     *shape == Shape::Plain
 }
 
-/// Who competes with whom for reads of usage.
+/// The unit of fair sharing among usage reads.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Share {
     /// All reads with the API key of this name, whichever tenants they are of.
@@ -111,7 +111,7 @@ impl UsageQuery {
         (fits && shape.suits(&self.period, self.measure)).then_some(Self { shape, ..self })
     }
 
-    /// Whose share of a counter's long scans it uses.
+    /// The fair-share bucket that this query's long scans are charged to.
     #[must_use]
     pub fn share(&self) -> Share {
         match (&self.key, &*self.tenants) {
@@ -148,7 +148,7 @@ impl UsageQuery {
         &self.period
     }
 
-    /// Which ids they count.
+    /// Which ids the buckets count.
     #[must_use]
     pub fn measure(&self) -> Measure {
         self.measure
@@ -167,11 +167,11 @@ impl UsageQuery {
 pub enum Scanned {
     /// The usage of each requested tenant, in order.
     Usage(Vec<Usage>),
-    /// It would have to read more sightings than it may.
+    /// The query would exceed the scan limit.
     TooLarge {
-        /// About how many it would read.
+        /// The estimated size of the scan, in sightings.
         sightings: u64,
-        /// How many it may read.
+        /// The scan limit, in sightings.
         sightings_max: u64,
     },
 }

@@ -15,7 +15,7 @@ use crate::error::{ClientError, ItemError, by_index};
 /// The default limit of nginx.
 const BODY_BYTES_MAX: usize = 1024 * 1024;
 
-/// Where each [`kind`] is added. The last is delivered first.
+/// The endpoint of each [`kind`], in reverse order of delivery.
 const PATHS: [&str; 3] = [
     "readings?partial=true",
     "events?partial=true",
@@ -99,7 +99,7 @@ fn halve_tenants<'a>(batch: &[&'a Entry]) -> [Vec<&'a Entry>; 2] {
         .into()
 }
 
-/// Returns a body, and the first items, which fit into it.
+/// Encodes as many leading items as fit into one body. Returns the body and those items.
 fn encode<'a, 'b>(items: &'a [&'b Entry]) -> (Bytes, &'a [&'b Entry]) {
     let mut body = Vec::new();
     for (index, item) in items.iter().enumerate() {

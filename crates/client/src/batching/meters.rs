@@ -14,7 +14,7 @@ use crate::meters::{MeterNames, MeterRequest, MeterTenants, MeterUsage, Meters};
 use crate::route::Route;
 use crate::usage::Query;
 
-/// What counts of the readings with one id.
+/// The amounts that currently count for one reading id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ReadingLookup {
@@ -25,7 +25,7 @@ pub struct ReadingLookup {
     pub expired: BTreeMap<String, u64>,
     /// Whether the id is voided, and so never counts.
     pub voided: bool,
-    /// Whether its tenant is erased.
+    /// Whether the reading's tenant is erased.
     #[serde(default)]
     pub erased: bool,
 }
@@ -36,11 +36,11 @@ pub struct ReadingLookup {
 pub struct MeterValue {
     /// The amount, as a decimal.
     pub value: String,
-    /// Its time, in RFC 3339.
+    /// The reading's time, in RFC 3339.
     pub time: String,
-    /// Its revision.
+    /// The reading's revision.
     pub revision: u64,
-    /// Its dimensions by name.
+    /// The reading's dimensions by name.
     pub dimensions: BTreeMap<String, String>,
 }
 
@@ -189,8 +189,8 @@ pub struct MeterPages {
 }
 
 impl MeterPages {
-    /// Why the buckets, the meter or a dimension may not be those that were meant, once a page has
-    /// been read. With a mistyped meter, there is no tenant that could have them.
+    /// Warnings of a possibly mistaken period, meter or dimension, once a page has been read. A
+    /// mistyped meter returns no tenant rows that could carry the warnings.
     #[must_use]
     pub fn warnings(&self) -> &[String] {
         &self.warnings

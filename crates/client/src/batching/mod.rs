@@ -61,7 +61,7 @@ impl Client {
     /// Creates a client with the default options. It connects on first use.
     ///
     /// # Errors
-    /// If `url` is not that of a coordinator.
+    /// If `url` is not a valid coordinator URL.
     pub fn new(url: &str) -> Result<Self, ClientError> {
         Self::with_options([url], Options::default())
     }
@@ -148,7 +148,7 @@ impl Client {
             .await
     }
 
-    /// Queues an item or event, such as that of a [`Failure`].
+    /// Queues an item or event, for example to retry a [`Failure`].
     ///
     /// # Errors
     /// As [`add`](Self::add).

@@ -1,4 +1,4 @@
-//! The items that wait, and the task that posts them. The task runs only while there are any.
+//! The queue of pending items, and the sender task, which runs only while items are pending.
 //!
 //! Invariant: at most `max_pending` items are unsettled, and they settle in the order of `add`.
 
@@ -15,7 +15,7 @@ use super::transport::Transport;
 use super::types::{DeliveryError, Entry, Failure};
 use crate::error::ClientError;
 
-/// No valid tenant and id are longer together. This bounds memory; the service checks the rest.
+/// Upper bound on a valid tenant plus id. This bounds memory; the service checks the rest.
 const ITEM_BYTES_MAX: usize = 4 * (256 + 512);
 
 #[derive(Default)]

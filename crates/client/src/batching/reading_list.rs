@@ -54,7 +54,7 @@ pub struct ReadingPages {
 }
 
 impl ReadingPages {
-    /// Why the period may not be the one that was meant, once a page has been read.
+    /// Warnings of a possibly mistaken period, once a page has been read.
     #[must_use]
     pub fn warnings(&self) -> &[String] {
         &self.warnings

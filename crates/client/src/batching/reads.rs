@@ -22,16 +22,16 @@ const SCAN_TIMEOUT: Duration = Duration::from_secs(60);
 
 type Decode<T> = fn(&Value) -> Result<T, ClientError>;
 
-/// What the service knows of an id.
+/// The result of looking up an id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Lookup {
-    /// Whether it is in its tenant's count.
+    /// Whether the id is in its tenant's count.
     pub counted: bool,
-    /// Whether it is voided, and so never counts.
+    /// Whether the id is voided, and so never counts.
     #[serde(default)]
     pub voided: bool,
-    /// Whether its tenant is erased.
+    /// Whether the id's tenant is erased.
     #[serde(default)]
     pub erased: bool,
 }
@@ -42,9 +42,9 @@ pub struct Lookup {
 pub struct Count {
     /// The tenant.
     pub tenant: String,
-    /// The number of its distinct ids.
+    /// The number of the tenant's distinct ids.
     pub count: u64,
-    /// Whether it is erased.
+    /// Whether the tenant is erased.
     #[serde(default)]
     pub erased: bool,
 }
@@ -64,7 +64,7 @@ impl Client {
         exact(&self.read(&route.target, Query::new()).await?, count)
     }
 
-    /// Returns the counts of tenants. Those in one request, about 80 UUIDs, are of one moment.
+    /// Returns the counts of tenants. Each request, of about 80 UUIDs, reads one point in time.
     ///
     /// # Errors
     /// [`ReadError`].
@@ -156,7 +156,7 @@ impl Client {
         })
     }
 
-    /// The same with the windows of [`rolling_usage`](Self::rolling_usage).
+    /// Lists the usage of tenants in the windows of [`rolling_usage`](Self::rolling_usage).
     pub fn rolling_usage_by_tenant(
         &self,
         prefix: &str,
@@ -302,7 +302,7 @@ impl<T> Pages<T> {
     }
 }
 
-/// Ends a call at its deadline, if it has one. A call of several reads needs that as a whole.
+/// Applies an optional deadline to a whole call, which may consist of several reads.
 pub(super) async fn within<A, T>(
     deadline: Option<Duration>,
     call: impl Future<Output = Result<A, ReadError<T>>>,

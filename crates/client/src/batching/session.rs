@@ -1,4 +1,4 @@
-//! What a read must ask for to include all writes of a client.
+//! The session tokens that let a client read its own writes.
 //!
 //! Invariant: a token is dropped only for tokens that the service has merged it into, or once reads
 //! are strong. Tokens are opaque.
@@ -10,7 +10,7 @@ const TOKENS_CHARS_MAX: usize = 4_000;
 
 #[derive(Default)]
 pub(super) struct Session {
-    /// The latest is last.
+    /// The tokens, oldest first.
     pub tokens: Vec<String>,
     /// Whether tokens were dropped, so that only a strong read includes all writes.
     pub needs_strong: bool,
@@ -35,8 +35,8 @@ impl Session {
         Held(tokens.cloned().collect())
     }
 
-    /// Takes the `token` of a write, and the tokens that it was `merged` into. Responses to
-    /// concurrent writes may come in any order.
+    /// Records a write's `token`, or the `merged` tokens that replace `held`. Responses to
+    /// concurrent writes may arrive in any order.
     pub(super) fn record(&mut self, held: &Held, token: String, merged: Option<Vec<String>>) {
         let replaced = merged.as_ref().map_or(&[][..], |_| &held.0);
         let fresh = merged.unwrap_or_else(|| vec![token]);
@@ -48,7 +48,7 @@ impl Session {
         }
     }
 
-    /// Goes over to strong reads with the latest token.
+    /// Falls back to strong reads with the latest token.
     pub(super) fn fall_back(&mut self) {
         self.needs_strong = true;
         self.tokens.drain(..self.tokens.len().saturating_sub(1));

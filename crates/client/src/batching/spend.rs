@@ -115,7 +115,7 @@ impl Attempts<'_> {
                 Ok(decision) => return Ok(decision),
                 Err(ClientError::NoAnswer(cause)) if left().is_zero() => {
                     let error = format!("the deadline has passed: {cause}");
-                    // A tenant's turn can be slow, so the coordinator is not paused.
+                    // The delay may affect only this tenant, so the coordinator is not paused.
                     retries.prefer_another();
                     return Err(ClientError::NoAnswer(error));
                 }

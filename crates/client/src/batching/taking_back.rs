@@ -114,8 +114,8 @@ impl Client {
         Ok(())
     }
 
-    /// Sends what is queued, then gives an erased name back, empty, which may take minutes. Returns
-    /// `false` if the last attempt found it not erased.
+    /// Sends queued items, then reopens an erased tenant with no data, which may take minutes.
+    /// Returns `false` if the last attempt found that the tenant was not erased.
     ///
     /// # Errors
     /// [`ClientError`]; always in a cluster.

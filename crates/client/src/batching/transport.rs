@@ -63,7 +63,7 @@ impl Transport {
         self.request_until(|_| false, path, build).await
     }
 
-    /// The same, but an error that `is_final` is returned even if it could be retried.
+    /// Sends a request with retries, but stops at any error for which `is_final` holds.
     pub(super) async fn request_until<T: DeserializeOwned>(
         &self,
         is_final: impl Fn(&ClientError) -> bool,

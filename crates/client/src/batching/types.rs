@@ -58,14 +58,14 @@ impl fmt::Debug for Options {
     }
 }
 
-/// What is counted. It serializes as the API takes it.
+/// An item or event. Serializes to the API's request format.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Item {
-    /// Whose it is.
+    /// The tenant.
     pub tenant: String,
-    /// What counts once.
+    /// The id, which counts once per tenant.
     pub id: String,
-    /// When it happened, if it is an event.
+    /// The time of an event; `None` for an item.
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "seconds")]
     pub time: Option<SystemTime>,
 }
@@ -91,15 +91,15 @@ fn seconds<S: Serializer>(time: &Option<SystemTime>, serializer: S) -> Result<S:
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Failure {
-    /// The item as it was added. Of a reading, only its tenant, id and time.
+    /// The item as it was added. For a reading, this holds only the tenant, id and time.
     pub item: Item,
-    /// The reading, if it is one. Add that again, and not `item`, which would be an event.
+    /// The failed reading, if any. Retry with this field: `item` would be added as an event.
     pub reading: Option<Reading>,
-    /// Why. [`ClientError::is_retryable`] tells whether adding it again can help.
+    /// The cause. [`ClientError::is_retryable`] tells whether a retry can help.
     pub error: ClientError,
 }
 
-/// What waits for its post.
+/// A queued item, event or reading.
 #[derive(Clone, Serialize)]
 #[serde(untagged)]
 pub(super) enum Entry {
@@ -112,7 +112,7 @@ impl Entry {
         self.names().0
     }
 
-    /// Its tenant and its id.
+    /// The entry's tenant and its id.
     pub(super) fn names(&self) -> (&str, &str) {
         match self {
             Self::Item(item) => (&item.tenant, &item.id),

@@ -1,6 +1,6 @@
 //! The messages by which an operator sees and accepts losses.
 //!
-//! Invariant: a request names everything that it accepts; it gives up nothing else.
+//! Invariant: a request accepts only the losses that it names explicitly.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use headcount_model::{BatchId, CounterName, Epoch, LossId, Partition, Sequence};
 
-/// Batches that no counter that answers holds: a range of sequences of one epoch and partition.
+/// Batches that no reachable counter holds: a range of sequences of one epoch and partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Loss {
     /// The partition of the batches.
@@ -27,12 +27,12 @@ pub struct NotLost {
     /// The batch: the last one of its epoch, as far as known.
     #[serde(flatten)]
     pub id: BatchId,
-    /// Why it may still arrive, and what the operator can do.
+    /// Why the batch may still arrive, and what the operator can do.
     pub why: String,
 }
 
-/// What would be accepted now. The previous release knows all fields except `loss_ids`, `not_lost`
-/// and `not_yet`.
+/// The losses that can be accepted now. An older release may lack `loss_ids`, `not_lost` and
+/// `not_yet`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LossPlan {
     /// Batches that were acknowledged or shown and that no reachable counter holds, in ascending
@@ -40,18 +40,17 @@ pub struct LossPlan {
     pub missing: Vec<Loss>,
     /// The names of the counters that may not have everything, in order.
     pub incomplete: Vec<String>,
-    /// Those of them whose last loss can be accepted, each with its ID. A counter whose release
-    /// does not report the ID is missing.
+    /// The acceptable loss ID of each incomplete counter. Omits counters whose release does not
+    /// report the ID.
     #[serde(default)]
     pub loss_ids: BTreeMap<String, LossId>,
-    /// Known counters that did not answer behind a new barrier. They may hold what is missing.
+    /// Known counters that did not confirm a new barrier, and may hold the missing batches.
     #[serde(default)]
     pub silent: Vec<String>,
     /// Batches that no reachable counter holds either, but that are not lost yet.
     #[serde(default)]
     pub not_lost: Vec<NotLost>,
-    /// Those of the incomplete counters whose loss can't be accepted yet, each with the reason and
-    /// what the operator can do.
+    /// Incomplete counters whose loss can't be accepted yet, each with the reason and a remedy.
     #[serde(default)]
     pub not_yet: BTreeMap<String, String>,
 }
@@ -68,7 +67,7 @@ pub struct LossRequest {
     /// Whether counters that are not complete become complete with what they hold. A request of the
     /// previous release names none of them, and is rejected.
     pub complete: bool,
-    /// Those counters, each with its loss as named in the plan.
+    /// The counters to mark complete, each with its loss ID from the plan.
     #[serde(default, rename = "loss_ids")]
     pub counters: BTreeMap<CounterName, LossId>,
 }
@@ -146,7 +145,7 @@ mod tests {
 
     /// This release reads the plan, request and receipt of the previous release, which reads ours.
     #[test]
-    fn losses_of_the_release_before_are_read_and_it_reads_ours() {
+    fn loss_messages_are_compatible_with_the_older_format() {
         let plan = r#"{"missing":[],"incomplete":["c1"],"silent":["c2"]}"#;
         let plan = LossPlan::decode(plan.as_bytes()).expect("read");
         assert_eq!(plan.incomplete, ["c1"]);

@@ -3,26 +3,27 @@
 //! Invariant: every decoded message is valid. Any bytes are either decoded or rejected; nothing
 //! panics.
 //!
-//! | request | body | answer |
+//! | request, below `/internal/v1` | body | answer |
 //! |---|---|---|
-//! | `POST /internal/v1/counts` | [`CountsGroup`] | [`CountsAnswers`] |
-//! | `POST /internal/v1/node/counts` | [`NodeCountsGroup`] | [`CountsAnswers`] |
-//! | `POST /internal/v1/contains` | [`Request`]`<ContainsQuery>` | [`Answer`]`<Contains>` |
-//! | `POST /internal/v1/list` | [`Request`]`<ListQuery>` | [`Answer`]`<Listing>` |
-//! | `POST /internal/v1/usage` | [`Request`]`<UsageQuery>` | [`Answer`]`<Scanned>` |
-//! | `POST /internal/v1/usage/shaped` (windows, cohorts) | the same | the same |
-//! | `POST /internal/v1/meters` | [`Request`]`<MeterQuery>` | [`Answer`]`<MeterAnswer>`,
-//! [`Expired`] | | `POST /internal/v1/meters/hashed` (distinct, digest, several ids) | the same |
-//! the same | | `POST /internal/v1/erasure` | [`ErasureRequest`](super::ErasureRequest) |
-//! `ErasureReply` | | `GET /internal/v1/status` | | [`Status`](super::Status) | | `GET
-//! /internal/v1/growth` | | [`Growth`](headcount_model::Growth) | | `GET /internal/v1/snapshot` | |
-//! the bytes of a snapshot (`headcount-counter`) | | `GET /internal/v1/backup` (without a cluster
-//! secret) | | [`SecretFile`] | | `GET /internal/v1/backup/plan` | | [`BackupPlan`] | | `POST
-//! /internal/v1/backup` | [`BackupRequest`] | the bytes of a backup (`headcount-store`) | | `POST
-//! /internal/v1/backup/done` | [`BackupDone`] | the same | | `GET /internal/v1/loss` (a
-//! coordinator) | | [`LossPlan`] | | `POST /internal/v1/loss` (a coordinator) | [`LossRequest`] |
-//! [`LossReceipt`] | | `POST /internal/v1/spend` (a coordinator) | [`ForwardedSpend`] |
-//! [`SpendAnswer`] |
+//! | `POST /counts` | [`CountsGroup`] | [`CountsAnswers`] |
+//! | `POST /node/counts` | [`NodeCountsGroup`] | [`CountsAnswers`] |
+//! | `POST /contains` | [`Request`]`<ContainsQuery>` | [`Answer`]`<Contains>` |
+//! | `POST /list` | [`Request`]`<ListQuery>` | [`Answer`]`<Listing>` |
+//! | `POST /usage` | [`Request`]`<UsageQuery>` | [`Answer`]`<Scanned>` |
+//! | `POST /usage/shaped` (windows, cohorts) | the same | the same |
+//! | `POST /meters` | [`Request`]`<MeterQuery>` | [`Answer`]`<MeterAnswer>`, [`Expired`] |
+//! | `POST /meters/hashed` (distinct, digest, several ids) | the same | the same |
+//! | `POST /erasure` | [`ErasureRequest`](super::ErasureRequest) | `ErasureReply` |
+//! | `GET /status` | | [`Status`](super::Status) |
+//! | `GET /growth` | | [`Growth`](headcount_model::Growth) |
+//! | `GET /snapshot` | | the bytes of a snapshot (`headcount-counter`) |
+//! | `GET /backup` (without a cluster secret) | | [`SecretFile`] |
+//! | `GET /backup/plan` | | [`BackupPlan`] |
+//! | `POST /backup` | [`BackupRequest`] | the bytes of a backup (`headcount-store`) |
+//! | `POST /backup/done` | [`BackupDone`] | the same |
+//! | `GET /loss` (a coordinator) | | [`LossPlan`] |
+//! | `POST /loss` (a coordinator) | [`LossRequest`] | [`LossReceipt`] |
+//! | `POST /spend` (a coordinator) | [`ForwardedSpend`] | [`SpendAnswer`] |
 //!
 //! [`Answer`]: super::Answer
 //!
@@ -63,7 +64,7 @@ pub const CONTAINS_PATH: &str = "/internal/v1/contains";
 pub const LIST_PATH: &str = "/internal/v1/list";
 /// The path of queries for usage.
 pub const USAGE_PATH: &str = "/internal/v1/usage";
-/// The path of those for rolling windows or cohorts.
+/// The path of queries for rolling windows or cohorts.
 pub const SHAPED_USAGE_PATH: &str = "/internal/v1/usage/shaped";
 /// The path of queries about readings.
 pub const METERS_PATH: &str = "/internal/v1/meters";
@@ -105,16 +106,15 @@ pub const GROUP_QUERIES_MAX: usize = 256;
 /// Maximum tenants in one request for counts, unless a single query names more.
 pub const GROUP_TENANTS_MAX: usize = 2_000;
 
-/// The same in a request to several counters, where a tenant counts once for each query: 256
-/// tenants in each of 64 partitions.
+/// Maximum tenants in a request to several counters, counted once per query: 256 tenants in each of
+/// 64 partitions.
 pub const NODE_GROUP_TENANTS_MAX: usize = 16_384;
 
-/// Maximum epochs that the queries of one request for counts require together, or its answers cover
-/// together, unless a single one has more. What is sent once is stored by each query.
+/// Maximum total epochs in a group's requirements or coverages, unless a single one has more. A
+/// shared value is sent once, but decoded into a copy per query.
 pub const GROUP_EPOCHS_MAX: usize = 65_536;
 
-/// Maximum time that a counter lets one request wait. A request that may wait longer is answered
-/// then.
+/// Maximum time that a counter lets one request wait. Longer waits are clamped.
 pub const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// A body of the internal API.
@@ -135,8 +135,8 @@ pub trait Message: Serialize + DeserializeOwned {
 
 impl<T: Serialize + DeserializeOwned> Message for T {}
 
-/// Where a node without a cluster secret has a secret for operators on its machine: in a file that
-/// only its user can read.
+/// The location of the secret for local operators, on a node without a cluster secret. Only the
+/// node's user can read the file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SecretFile {
     /// The path of the file, whose name is [`SECRET_FILE_NAME`].
@@ -153,13 +153,13 @@ pub struct BackupPlan {
     pub now_ms: u64,
     /// The number of the service's partitions.
     pub partitions: u16,
-    /// The ids of the service that the node's own stores have.
+    /// The service ids recorded in the node's own stores.
     pub service: Service,
     /// How the cluster is divided, as a counter with several partitions keeps it.
     pub division: Option<String>,
     /// The stores.
     pub stores: Vec<PlannedStore>,
-    /// Of a service that runs alone, a number that changes with each reopening and each start.
+    /// For a standalone service, a number that changes with each reopening and each start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reopenings: Option<u64>,
 }
@@ -167,11 +167,11 @@ pub struct BackupPlan {
 /// A store that can be backed up.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlannedStore {
-    /// The name of its counter.
+    /// The name of the store's counter.
     pub counter: String,
-    /// Its partition.
+    /// The store's partition.
     pub partition: Partition,
-    /// Its node, if that is another one.
+    /// The URL of the store's node, unless that is the answering node.
     pub url: Option<String>,
 }
 
@@ -189,7 +189,7 @@ pub struct BackupRequest {
 /// The report that a backup of all partitions is complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupDone {
-    /// When it began, by the service's clock, in milliseconds since the Unix epoch.
+    /// When the backup began, by the service's clock, in milliseconds since the Unix epoch.
     pub taken_at_ms: u64,
 }
 

@@ -109,7 +109,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_group_is_decoded_as_it_was(
+        fn a_node_group_survives_the_round_trip(
             queries in prop::collection::vec((0_u8..4, prop::collection::vec(0_u8..2, 0..3)), 0..9),
         ) {
             let queries = queries.iter().map(|(counter, tenants)| asked(*counter, tenants));

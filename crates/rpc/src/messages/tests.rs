@@ -1,6 +1,6 @@
 //! Tests of messages: round trips, and bytes that are not messages.
 //!
-//! Invariant: see the [module above](super).
+//! Invariant: any bytes decode to a valid message or are rejected, without a panic.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -299,7 +299,7 @@ fn the_json_is_as_documented() {
 }
 
 #[test]
-fn a_query_for_usage_beyond_its_rules_is_refused() {
+fn invalid_usage_queries_are_refused() {
     let decodes = |tenants: &str, period: &str, measure: &str| {
         let demand = r#"{"requirement":[],"barriers":[],"wait_ms":0,"whole_position":false}"#;
         let text = format!(
@@ -399,7 +399,7 @@ fn an_item_and_a_list_are_written_as_documented() {
     assert!(!one(1).fits(&many), "two counts for one partition");
 }
 
-/// A status without a problem is what the first release wrote, and that is read.
+/// A status without a problem keeps the first release's format, which still decodes.
 #[test]
 fn a_status_of_another_release_is_read() {
     let first = concat!(
@@ -415,8 +415,7 @@ fn a_status_of_another_release_is_read() {
     assert_eq!(status.problem.as_deref(), Some("why"));
 }
 
-/// A cover without a loss is what the first release wrote, and is read as one that does not report
-/// it.
+/// A coverage without a loss keeps the first release's format, and decodes with no loss ID.
 #[test]
 fn a_cover_of_another_release_is_read() {
     let first = concat!(
@@ -440,7 +439,7 @@ fn a_cover_of_another_release_is_read() {
 }
 
 #[test]
-fn what_contradicts_itself_is_refused() {
+fn inconsistent_messages_are_refused() {
     let group = |requirements: &str, queries: &str| {
         let text = format!(r#"{{"requirements":{requirements},"queries":{queries}}}"#);
         CountsGroup::decode(text.as_bytes())
