@@ -1,5 +1,5 @@
-//! A coordinator on its log: it publishes to the counters that it knows, reads from those that it
-//! discovers, and makes its startup read.
+//! Connects a coordinator to the broker. The coordinator publishes to the known counters, reads
+//! from the discovered counters, and performs the startup read.
 //!
 //! Invariant: the coordinator's announcements name the queues that its log reaches, never more.
 
@@ -31,15 +31,14 @@ const START_PAUSE: Duration = Duration::from_millis(500);
 
 /// What a coordinator needs.
 pub struct CoordinatorSettings {
-    /// The broker. Its witnesses are set here.
+    /// The broker options. `start` overwrites `witnesses`.
     pub amqp: AmqpOptions,
-    /// What it announces about itself. The fields `named`, `former`, `epoch` and
-    /// `reaches` are set here.
+    /// The coordinator's announcement. `start` fills in `named`, `former`, `epoch` and `reaches`.
     pub own: Announcement,
-    /// The counters that its settings name.
+    /// The configured counters.
     pub counters: Vec<CounterName>,
-    /// The counters whose place these have taken. Those that have a queue get all batches until
-    /// they are removed, so that they stay complete while others catch up from them.
+    /// The counters that `counters` replaced. A former counter with a queue receives every batch
+    /// until its removal, so it stays complete while its successors catch up from it.
     pub former: Vec<CounterName>,
     /// The epoch of its batches.
     pub epoch: Epoch,
@@ -53,15 +52,16 @@ pub struct CoordinatorSettings {
     pub connect: Connect,
 }
 
-/// A running coordinator. It ends with `presence` and `log`, after [`Coordinator::close`].
+/// A running coordinator. To stop it, call [`Coordinator::close`], then end `presence` and `log`.
 pub struct CoordinatorNode {
     /// The coordinator.
     pub coordinator: Coordinator,
-    /// Resolves if a discovered node can't run together with this one. It is there to be taken.
+    /// Resolves when an incompatible node is discovered. An `Option` so that the caller can take
+    /// it.
     pub conflicts: Option<oneshot::Receiver<String>>,
-    /// Announces it.
+    /// Announces the coordinator to the other nodes.
     pub presence: Presence,
-    /// Its log.
+    /// The log that the coordinator appends to.
     pub log: AmqpLog,
     as_holder: Holder,
 }
@@ -117,7 +117,7 @@ impl CoordinatorNode {
             settings.queue_messages_max,
         );
         supervisor.spawn(Task::LogState, follow_log);
-        run_beside(&supervisor, &coordinator);
+        spawn_background_tasks(&supervisor, &coordinator);
         Self {
             coordinator,
             conflicts: Some(conflicts),
@@ -138,9 +138,8 @@ impl CoordinatorNode {
     }
 }
 
-/// Starts the log, and the announcements of this node as `own`. The announcements include the
-/// queues that the log reaches. The receiver resolves if a discovered node can't run together with
-/// this one.
+/// Starts the log and announces this node as `own`, with the queues that the log reaches. The
+/// receiver resolves when an incompatible node is discovered.
 fn join(
     amqp: AmqpOptions,
     own: Announcement,
@@ -163,7 +162,8 @@ fn join(
     let node = own.name.clone();
     let presence = Presence::start(amqp.clone(), node.clone(), announce);
     let own = match amqp.layout {
-        // The layout proves that it is one cluster, whose partitions may have moved.
+        // The layout already identifies the cluster, and counter names may differ during a
+        // partition move, so the names are not compared.
         Some(_) => Announcement {
             named: Vec::new(),
             ..own
@@ -204,16 +204,15 @@ struct Membership {
     coordinator: Coordinator,
     remotes: Arc<Remotes>,
     across: AcrossPartitions,
-    /// The names in the settings. They stay members.
+    /// The configured counters, which remain members even when silent.
     configured: Vec<String>,
-    /// The names that these have replaced; `None` if there is one partition, which never moves.
+    /// The counters that `configured` replaced; `None` for a single partition, which never moves.
     former: Option<Vec<String>>,
 }
 
 impl Membership {
-    /// Updates the members whenever a node announces itself, when a counter was removed, and when
-    /// the log has other names. The last announcement of a removed counter can arrive after its
-    /// removal.
+    /// Updates the members when a node announces itself, a counter is removed, or the log switches
+    /// to other counters. A removed counter's last announcement can arrive after the removal.
     async fn follow(
         mut self,
         mut nodes: watch::Receiver<Arc<Nodes>>,
@@ -229,7 +228,7 @@ impl Membership {
             if let Some(named) = &named {
                 let is_left = |name: &&_| reached.contains(*name) && !removed.contains_key(*name);
                 let leaving = texts(named.former.iter().filter(is_left));
-                // The queues of former counters are reached together with those of the named ones.
+                // Once the log reaches the configured queues, it reaches the former ones too.
                 if named.counters.iter().all(|name| reached.contains(name)) {
                     self.coordinator.set_former(leaving.clone());
                 }
@@ -264,7 +263,7 @@ impl Membership {
         tracing::info!(?counters, "coordinator names other counters");
         self.coordinator.set_configured(&counters);
         let before = std::mem::replace(&mut self.configured, counters);
-        // Those that fell silent long ago were members only because they were named.
+        // Counters that fell silent long ago were members only because they were configured.
         let is_gone = |name: &&String| !self.configured.contains(name) && !self.remotes.knows(name);
         for name in before.iter().filter(is_gone) {
             self.coordinator.remove_member(name);
@@ -327,7 +326,7 @@ fn is_one_of(node: &Announcement, counters: &BTreeMap<CounterName, Instant>) -> 
     node.role == Role::Counter && counters.keys().any(|name| name.as_str() == node.name)
 }
 
-/// How a node uses batches, according to its announcement.
+/// Describes an announced node: a coordinator's epoch, or the batch format that a counter reads.
 fn neighbour(sighting: &Sighting) -> Option<Neighbour> {
     let node = &sighting.announcement;
     let role = match node.role {
@@ -389,8 +388,8 @@ fn log_state(status: &LogStatus, queue_messages_max: u64) -> LogState {
     }
 }
 
-/// Starts the background tasks of the coordinator. They end with it.
-fn run_beside(supervisor: &Supervisor, coordinator: &Coordinator) {
+/// Starts the background tasks, which end with the coordinator.
+fn spawn_background_tasks(supervisor: &Supervisor, coordinator: &Coordinator) {
     let starting = coordinator.clone();
     supervisor.spawn(Task::StartupRead, async move {
         starting.run_start(START_TIMEOUT, START_PAUSE).await;

@@ -1,6 +1,7 @@
-//! A counter on its log: it consumes its queue, and catches up with the counters that it discovers.
+//! Connects a counter to the broker. The counter consumes its queue and catches up from discovered
+//! peers.
 //!
-//! Invariant: what the counter announces about itself is read from its store at that moment.
+//! Invariant: each announcement reflects the store's state at the time of sending.
 
 use std::sync::Arc;
 
@@ -26,15 +27,14 @@ use headcount_store::{Store, StoreReader};
 pub struct CounterSettings<S> {
     /// The broker.
     pub amqp: AmqpOptions,
-    /// Its name.
+    /// The counter's name.
     pub name: CounterName,
-    /// Its open store.
+    /// The counter's open store.
     pub store: S,
     /// Whether the operator declared the store to be the history of a cluster that is new to the
     /// broker.
     pub adopt: bool,
-    /// What it announces about itself, without the state of its store. The fields `name` and `life`
-    /// must be set.
+    /// The counter's announcement, without the store's state. `name` and `life` must be set.
     pub own: Announcement,
     /// The epochs of its barriers.
     pub barrier_epochs: BarrierEpochs,
@@ -42,15 +42,15 @@ pub struct CounterSettings<S> {
     pub connect: Connect,
 }
 
-/// A counter with everything that runs beside its task.
+/// A counter's task, handles and background services.
 pub struct CounterNode<S: Store> {
-    /// Answers its queries.
+    /// The query handle.
     pub counter: LocalCounter<S::Reader>,
     /// Controls the task.
     pub control: CounterControl,
     /// The task, which does not run yet.
     pub task: CounterTask<S, AmqpDeliveries>,
-    /// Resolves if a discovered node can't run together with this one.
+    /// Resolves when an incompatible node is discovered.
     pub conflicts: oneshot::Receiver<String>,
     /// Announces the counter for as long as this value lives.
     pub presence: Presence,
@@ -137,7 +137,7 @@ impl<S: Store> CounterNode<S> {
             .distrusting(Arc::new(distrust))
     }
 
-    /// Checks whether other counters have everything that this one has.
+    /// Returns the check that this counter's successors have all of its batches.
     #[must_use]
     pub fn handover(&self) -> Handover<S::Reader> {
         let (pass_barriers, peers) = (Arc::clone(&self.pass_barriers), Arc::clone(&self.peers));
@@ -172,7 +172,7 @@ fn announce(
     })
 }
 
-/// Returns a function that takes the name of the service from announcements.
+/// Returns a function that learns the service's name from the announcements of admitted stores.
 fn learn_service(
     origin: Option<watch::Sender<Origin>>,
     store_status: Arc<dyn Fn() -> StoreStatus + Send + Sync>,

@@ -1,4 +1,4 @@
-//! Gives the turns of spends the lock on the broker.
+//! Adapts the broker's lock to the `Lock` trait that serializes spend decisions.
 //!
 //! Invariant: a process has one lock, however many partitions the cluster has.
 

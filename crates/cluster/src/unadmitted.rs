@@ -1,7 +1,7 @@
-//! A restored counter, as other nodes may query it.
+//! Guards a restored counter against queries from other nodes.
 //!
-//! Invariant: nothing of its store leaves it before its history is admitted. Nodes that knew its
-//! predecessor ask at the same address, and would copy its keys or complete its erasures.
+//! Invariant: a restored counter serves no data until the cluster admits it. Nodes that knew the
+//! previous counter at this address would otherwise copy the restored keys or spread the erasures.
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -16,7 +16,7 @@ use headcount_store::StoreReader;
 
 const UNADMITTED: &str = "its restored history has not joined the cluster yet";
 
-/// See the module documentation.
+/// A restored counter that refuses reads, erasure requests and snapshots until it is admitted.
 pub struct Unadmitted<R> {
     counter: LocalCounter<R>,
     store: R,

@@ -1,11 +1,10 @@
 //! Decides how a counter catches up on batches that it misses. It makes decisions only and does no
 //! I/O.
 //!
-//! Invariant: a counter becomes complete only after a complete peer has given it everything that
-//! the peer held, and that peer had applied, from its own queue, a barrier of ours from after the
-//! start of the round. A hole that no counter can fill delays nothing else. A counter keeps what it
-//! holds, complete or not: even if no counter is complete, all converge to the same batches, so
-//! that an operator who accepts the loss of one counter gives up nothing that another has.
+//! Invariant: a counter becomes complete only after ingesting everything from a complete peer whose
+//! own queue delivered a barrier that this counter sent after the round began. An unfillable hole
+//! delays nothing else. Counters never discard batches, and converge even if none is complete, so
+//! accepting one counter's loss gives up nothing that another counter has.
 //!
 //! Catch-up works in rounds. A round first notes what is missing; then a barrier goes through the
 //! log. What is still missing when the barrier returns through our own queue will not arrive any
@@ -17,18 +16,18 @@ use headcount_rpc::Revision;
 /// What a counter holds, as its peers see it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Holding {
-    /// Whether it is complete.
+    /// Whether the counter is complete.
     pub complete: bool,
-    /// Its position, or the part of it that is compared.
+    /// The counter's position, or the part being compared.
     pub position: Requirement,
 }
 
 /// A peer's answer in a round.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerInfo {
-    /// Its name.
+    /// The peer's name.
     pub name: String,
-    /// What it holds.
+    /// The peer's completeness and position.
     pub holding: Holding,
     /// Whether the round's barrier has passed through the peer's own queue in its current
     /// incarnation.
@@ -37,8 +36,9 @@ pub struct PeerInfo {
     pub revision: Revision,
 }
 
-/// What is missing at the start of a round; `None` if no round is necessary. Peers may leave out
-/// what this counter had from them before. `own` has all epochs that peers name, and its holes.
+/// The batches missing at the start of a round; `None` if no round is necessary. Peers may omit
+/// batches that were compared earlier. `own` must include every epoch that a peer lists and every
+/// epoch with holes.
 #[must_use]
 pub fn notice(own: &Holding, peers: &[PeerInfo]) -> Option<Requirement> {
     let mut missing = own.position.holes();
@@ -57,7 +57,7 @@ pub enum CatchUpAction {
         peer: String,
         /// The batches that the snapshot must hold at least.
         holding: Requirement,
-        /// Whether it makes this counter complete.
+        /// Whether the snapshot makes this counter complete.
         completes: bool,
     },
     /// The round is over.
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn holes_and_what_others_have_are_noticed() {
+    fn holes_and_batches_held_by_peers_are_reported_missing() {
         let own = holding(true, &[(1, 1, 3), (1, 5, 6)]);
         assert_eq!(notice(&own, &[]), Some(position(&[(1, 4, 4)])));
         let other = peer("b", true, holding(false, &[(1, 1, 7), (2, 1, 1)]));
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn what_came_meanwhile_is_not_fetched() {
+    fn batches_delivered_during_the_round_are_not_fetched() {
         let own = holding(true, &[(1, 1, 7)]);
         let other = peer("b", true, holding(true, &[(1, 1, 9)]));
         let done = CatchUpAction::Done {
@@ -157,7 +157,7 @@ mod tests {
 
     /// A peer that covers the barrier but lacks the batch would send full snapshots forever.
     #[test]
-    fn only_a_peer_that_has_some_of_it_is_asked() {
+    fn only_a_peer_with_missing_batches_is_asked() {
         let own = holding(true, &[(1, 2, 2)]);
         let noticed = position(&[(1, 1, 1)]);
         let lacking = peer("b", true, holding(true, &[(1, 2, 2)]));
@@ -183,7 +183,7 @@ mod tests {
 
     /// Neither counter is complete, and each has what the other lacks.
     #[test]
-    fn counters_that_are_not_complete_give_each_other_what_they_have() {
+    fn incomplete_counters_exchange_their_batches() {
         let own = holding(false, &[(1, 1, 2)]);
         let other = peer("b", false, holding(false, &[(1, 1, 1), (2, 1, 1)]));
         let noticed = notice(&own, std::slice::from_ref(&other)).expect("missing");
@@ -206,7 +206,7 @@ mod tests {
 
     /// A barrier that a peer got from a snapshot proves nothing about its queue.
     #[test]
-    fn only_a_peer_whose_queue_passed_the_barrier_makes_complete() {
+    fn completion_requires_a_peer_whose_queue_passed_the_barrier() {
         let own = holding(false, &[]);
         let nothing = Requirement::default();
         let early = peer("b", false, holding(true, &[]));

@@ -4,19 +4,19 @@
 
 use crate::wire::VERSION_READ_MAX;
 
-/// The newest batch format that all nodes of a log have agreed to. The default is that of a node
-/// which has not reached its broker yet.
+/// The newest batch format that all nodes of a log have agreed to. The default value describes a
+/// node that has not reached the broker yet.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Agreement {
-    /// The version; 0 if there is none. Plain items need none.
+    /// The agreed version, or 0 without an agreement. Plain items need no agreement.
     pub version: u8,
-    /// The nodes that have not announced the newest format of this release. Without any, the
-    /// agreement is complete, or only a matter of time.
+    /// The nodes that have not announced this release's newest format. If empty, the agreement is
+    /// complete or soon will be.
     pub awaited: Vec<String>,
 }
 
 impl Agreement {
-    /// The agreement to everything that this release writes.
+    /// An agreement on the newest format that this release writes.
     pub const COMPLETE: Self = Self {
         version: VERSION_READ_MAX,
         awaited: Vec::new(),

@@ -41,7 +41,7 @@ pub enum AppendError {
     /// its sequence is unused. The same items can be appended in smaller batches.
     #[error("the batch exceeds the limit of {bytes_max} bytes")]
     TooLarge {
-        /// The limit for an encoded batch, in bytes. It is less than the size of this one.
+        /// The limit for an encoded batch, in bytes; always less than the refused batch's size.
         bytes_max: usize,
     },
     /// The log ended while the batch was in flight. The batch may or may not become durable.
@@ -104,9 +104,9 @@ impl DeliveryTag {
 /// A delivery with its tag.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Delivery {
-    /// The tag that acknowledges it.
+    /// The tag with which to acknowledge the delivery.
     pub tag: DeliveryTag,
-    /// Its content.
+    /// The delivered batches or event.
     pub delivered: Delivered,
 }
 
@@ -164,21 +164,21 @@ pub trait Deliveries: Send + 'static {
     /// When the log cannot continue without an operator. Unacknowledged deliveries are not lost.
     fn next(&mut self) -> impl Future<Output = Result<Option<Delivery>, DeliveryError>> + Send;
 
-    /// How long from now the acknowledgement of what was returned may be delayed, so that several
-    /// deliveries share a commit. It may shrink with each delivery. Zero if, and only if, appends
-    /// wait for it.
+    /// How much longer the consumer may delay its acknowledgement, so that several deliveries share
+    /// a commit. The delay may shrink with each delivery, and is zero if and only if appends wait
+    /// for the acknowledgement.
     fn commit_delay_max(&self) -> Duration;
 
     /// Acknowledges the delivery `up_to` and all that [`next`](Self::next) returned before it, but
     /// none that it returned later.
     fn acknowledge(&mut self, up_to: DeliveryTag) -> impl Future<Output = ()> + Send;
 
-    /// Reports which items of an unacknowledged batch were new. The batch's append returns them
-    /// after the acknowledgement. A log with appends that do not wait for it ignores the report.
+    /// Reports which items of an unacknowledged batch were new, for the batch's append to return.
+    /// Ignored by logs whose appends do not wait for the acknowledgement.
     fn tell(&mut self, _batch: BatchId, _new: NewItems) {}
 
-    /// Reports that there is no space, for the reason `why`, to keep the unacknowledged deliveries
-    /// up to `up_to`, so none of them is committed.
+    /// Reports that the unacknowledged deliveries up to `up_to` were not committed for lack of disk
+    /// space. `why` is the error text.
     ///
     /// If appends wait for the acknowledgement, they fail with [`AppendError::Full`]. Appends of
     /// barriers return `Ok`, because nothing of a barrier is kept and no earlier append waits any

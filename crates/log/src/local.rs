@@ -140,7 +140,7 @@ impl Deliveries for LocalDeliveries {
     }
 
     fn tell(&mut self, batch: BatchId, new: NewItems) {
-        // Few appends wait, and the reported one is mostly among the last.
+        // A linear search suffices: few appends wait, and the batch is usually near the end.
         let mut waiting = self.unacknowledged.iter_mut().rev();
         if let Some(told) = waiting.find(|waiting| waiting.batch == batch) {
             told.new = Some(new);

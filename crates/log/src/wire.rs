@@ -47,7 +47,7 @@ use headcount_model::{
 
 const MAGIC: [u8; 3] = *b"HCB";
 
-/// The format version of all batches that it can express.
+/// The original format version, used for every batch that needs no later feature.
 const VERSION: u8 = 1;
 
 /// The format version of loss acceptances that name counters.
@@ -63,7 +63,7 @@ pub const VERSION_DELETIONS: u8 = 4;
 pub const VERSION_READINGS: u8 = 5;
 
 /// The format version of batches with the ids of readings, or with readings beyond the limits of
-/// release 0.4. A cluster that has agreed on it also answers lists, and periods of any instants.
+/// release 0.4. Agreeing on this version also enables lists and periods with arbitrary bounds.
 pub const VERSION_EXTENDED: u8 = 6;
 
 /// The format version of batches with a horizon.
@@ -178,7 +178,7 @@ fn version_for(items: &[TenantItems], acceptance: Option<&Acceptance>) -> u8 {
     version_to_agree(items).unwrap_or_else(|| version_of(acceptance))
 }
 
-/// The format version of these items, unless every release reads them.
+/// The format version that these items require; `None` if every release can read them.
 #[inline]
 #[must_use]
 pub fn version_to_agree(items: &[TenantItems]) -> Option<u8> {
@@ -299,7 +299,7 @@ pub fn is_of_later_release(bytes: &[u8]) -> bool {
 /// Decodes a batch from a queue that contains only batches of `partition`.
 ///
 /// # Errors
-/// The same as those of [`decode`], and [`BatchDecodeError::Partition`].
+/// Any error of [`decode`], or [`BatchDecodeError::Partition`].
 pub fn decode_of(partition: Partition, bytes: &[u8]) -> Result<Batch, BatchDecodeError> {
     let batch = decode(bytes)?;
     let found = batch.id().partition;
@@ -479,7 +479,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn acceptances_survive_the_round_trip_each_in_the_first_version_that_has_it(
+        fn acceptances_round_trip_in_the_lowest_possible_version(
             batch in acceptances(),
         ) {
             let bytes = encode(&batch);
@@ -581,7 +581,7 @@ mod tests {
     /// The encoding must not change between releases, because a queue keeps batches while its
     /// counter is away.
     #[test]
-    fn an_acceptance_that_names_counters_is_what_was_committed() {
+    fn an_acceptance_that_names_counters_matches_its_fixture() {
         let bytes = include_bytes!("fixtures/acceptance_v2.bin");
         let batch = accepting(&[("c1", 0x0102_0304_0506_0708), ("c2", 7)]);
         assert_eq!(encode(&batch), bytes);
@@ -589,7 +589,7 @@ mod tests {
     }
 
     #[test]
-    fn an_acceptance_of_the_first_version_is_what_was_committed() {
+    fn a_version_1_acceptance_matches_its_fixture() {
         let bytes = include_bytes!("fixtures/acceptance_v1.bin");
         let acceptance = Acceptance {
             losses: vec![(Epoch(9), 1, 4), (Epoch(8), 7, 7)],
@@ -600,7 +600,7 @@ mod tests {
         assert_eq!(decode(bytes), Ok(batch));
     }
 
-    /// A batch with one item of the tenant `asd`, and one event of it if it `is_dated`.
+    /// A batch with one item of the tenant `asd`, plus one event if `is_dated`.
     fn of_asd(is_dated: bool) -> Batch {
         let tenant = TenantName::new("asd").expect("valid");
         let event = is_dated.then(|| TenantItems {
@@ -668,7 +668,7 @@ mod tests {
     }
 
     #[test]
-    fn counters_that_are_none_too_many_or_out_of_order_are_refused() {
+    fn empty_oversized_or_unsorted_counter_lists_are_refused() {
         let good = encode(&accepting(&[("c1", 7)]));
         let at = good.len() - CHECKSUM_BYTES - 8 - 2 - 1 - 2;
         assert_eq!(&good[at..at + 5], b"\x01\0\x02c1", "where they are");
@@ -704,7 +704,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kind_of_the_other_version_is_refused() {
+    fn a_kind_that_does_not_match_the_version_is_refused() {
         let refused = Err(BatchDecodeError::Malformed(
             "the kind does not match the format version",
         ));
@@ -734,7 +734,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sequence_that_no_batch_can_have_is_refused() {
+    fn an_out_of_range_sequence_is_refused() {
         for sequence in [0, u64::MAX] {
             let id = BatchId {
                 partition: Partition(0),
@@ -778,7 +778,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_out_of_its_partition_is_refused() {
+    fn a_batch_of_another_partition_is_refused() {
         let id = BatchId {
             partition: Partition(7),
             epoch: Epoch(1),
@@ -795,7 +795,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_version_says_so() {
+    fn a_later_version_is_reported_as_unsupported() {
         let mut bytes = MAGIC.to_vec();
         bytes.extend([9; 60]);
         assert_eq!(decode(&bytes), Err(BatchDecodeError::Version(9)));
@@ -812,7 +812,7 @@ mod tests {
     }
 
     proptest! {
-        /// A part of plain items is one that every release reads.
+        /// A part with only plain items must be readable by every release.
         #[test]
         fn parts_keep_the_time_of_each_event(batch in batches(), bytes_max in 0_usize..200) {
             let mut all = Vec::new();
@@ -844,7 +844,7 @@ mod tests {
         }
 
         #[test]
-        fn parts_are_the_batch_and_none_is_too_large(
+        fn parts_keep_all_items_and_respect_the_size_limit(
             sizes in prop::collection::vec(1_usize..100, 1..20),
             bytes_max in 0_usize..3_000,
         ) {

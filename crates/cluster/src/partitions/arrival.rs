@@ -1,8 +1,8 @@
-//! Whether the restored stores of a node may join a cluster that has items of its own.
+//! Decides whether a node's restored stores may join a cluster that already has data.
 //!
-//! Invariant: all of them get one verdict, before any is merged. A mark is judged against every
-//! partition, because coordinators complete an erasure that one of them has. So is a horizon,
-//! because one partition that refuses a period fails the whole read.
+//! Invariant: all restored stores of a node get one verdict, before any is merged. An erasure mark
+//! is checked against every partition, because coordinators spread an erasure from one partition to
+//! the rest. So is a horizon, because one partition that refuses a period fails the whole read.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use headcount_log_amqp::{
 use headcount_model::{CounterName, ErasedTenants, Horizon};
 use headcount_rpc::{ColdEpochs, Peer, QueryError, ReadRequirement, erased_tenants};
 
-/// The most partitions whose announcements are received at once, each over a connection.
+/// The most partitions that are surveyed concurrently. Each survey opens a broker connection.
 const SURVEYS_MAX: usize = 16;
 /// How long a counter that is behind gets to apply the batches of a restored store.
 const COVER_WAIT: Duration = Duration::from_secs(2);
@@ -33,11 +33,11 @@ const BARRIER_WAIT: Duration = Duration::from_secs(20);
 /// A restored store that is not admitted yet.
 #[derive(Clone)]
 pub struct Arriving {
-    /// The [number](super::ClusterPart::number) of its partition.
+    /// The [number](super::ClusterPart::number) of the store's partition.
     pub part: usize,
-    /// When its backup began, in Unix milliseconds.
+    /// When the backup began, in Unix milliseconds.
     pub taken_at_ms: u64,
-    /// Its counter.
+    /// The counter that serves the store.
     pub counter: Arc<dyn Peer>,
 }
 
@@ -47,11 +47,11 @@ pub struct Arrivals {
     parts: watch::Receiver<Parts>,
     connect: Connect,
     waiting: Mutex<Vec<Arriving>>,
-    /// Held during a judgement. A refusal is final.
+    /// Why the stores were refused, which is final. The lock also serializes the checks.
     refusal: tokio::sync::Mutex<Option<String>>,
 }
 
-/// The counters of each partition that was asked for.
+/// The announced counters of each surveyed partition.
 type Heard = BTreeMap<usize, Vec<Arc<Announcement>>>;
 
 /// A counter whose items a merge must not harm.
@@ -61,19 +61,19 @@ type Witness = Arc<dyn Peer>;
 #[derive(Default)]
 struct Witnesses {
     counters: Vec<Witness>,
-    /// Whether they are complete. Then one of them is enough.
+    /// Whether the counters are complete, in which case comparing with one is enough.
     are_complete: bool,
-    /// Whether they are of the restored store's service.
-    are_of_its_service: bool,
+    /// Whether the counters belong to the same service as the restored store.
+    are_same_service: bool,
 }
 
 impl Witnesses {
-    /// The harm by a store of their partition, apart from its marks and horizon. Complete witnesses
-    /// must be up to date.
+    /// The harm that merging `restored` would do in this partition, ignoring erasure marks and the
+    /// horizon. Complete witnesses must be up to date.
     async fn harmed_by(&self, restored: &dyn Peer) -> Result<MergeHarm, String> {
         for live in &self.counters {
             let found = if self.are_complete {
-                MergeHarm::of_up_to_date(restored, &**live, self.are_of_its_service).await
+                MergeHarm::of_up_to_date(restored, &**live, self.are_same_service).await
             } else {
                 MergeHarm::of(restored, &**live).await
             };
@@ -88,7 +88,8 @@ impl Witnesses {
 }
 
 impl Arrivals {
-    /// `amqp` is that of the whole cluster, and `parts` follows the settings.
+    /// Creates the admission check. `amqp` holds the cluster-wide options; `parts` tracks the
+    /// settings.
     #[must_use]
     pub fn new(amqp: AmqpOptions, parts: watch::Receiver<Parts>, connect: Connect) -> Arc<Self> {
         Arc::new(Self {
@@ -100,12 +101,13 @@ impl Arrivals {
         })
     }
 
-    /// Adds a store, when its counter starts. That listens for seconds before it asks.
+    /// Registers a store when its counter starts. Counters listen for several seconds before asking
+    /// for a verdict, which leaves time to register all stores.
     pub fn add(&self, store: Arriving) {
         self.waiting.lock().push(store);
     }
 
-    /// What the logs of the node's counters ask.
+    /// Returns the callback through which the counters' logs ask for the verdict.
     #[must_use]
     pub fn check(self: &Arc<Self>) -> HistoryCheck {
         let arrivals = Arc::clone(self);
@@ -144,7 +146,7 @@ impl Arrivals {
                 harm.add_all(self.expired_by(store, own, &mut heard).await?);
                 judged_horizon = own;
             }
-            // The marks that the cluster has already are no news in any partition.
+            // Erasure marks that the cluster already has cannot cause new harm in any partition.
             judged.extend(marks(&witnesses.counters).await?.iter().cloned());
             let own = erased_tenants(&*store.counter).await;
             let new = without(&own.map_err(failed(&*store.counter))?, &judged);
@@ -156,8 +158,8 @@ impl Arrivals {
         Ok(harm)
     }
 
-    /// A complete counter that has the store's batches, or else all that were in its queue. One
-    /// that is behind would take the cluster's own backup for a fork.
+    /// Finds a complete counter that has the store's batches or, failing that, has drained its
+    /// queue. A lagging counter would mistake the cluster's own backup for a fork.
     async fn up_to_date(&self, store: &Arriving, complete: &[Witness]) -> Result<Witness, String> {
         let whole = ReadRequirement {
             whole_position: true,
@@ -213,7 +215,7 @@ impl Arrivals {
         Ok(harm)
     }
 
-    /// The harm by the horizon of `store`: none if any partition has reached it already.
+    /// The harm that the horizon of `store` would do: none if any partition has already reached it.
     async fn expired_by(
         &self,
         store: &Arriving,
@@ -249,7 +251,7 @@ impl Arrivals {
         (self.connect)(name, node)
     }
 
-    /// Adds the counters of those partitions that were not heard yet.
+    /// Surveys the partitions in `numbers` that are not in `heard` yet, and adds their counters.
     async fn survey(&self, heard: &mut Heard, mut numbers: Vec<usize>) -> Result<(), String> {
         let parts = Arc::clone(&self.parts.borrow());
         let newest = self
@@ -266,7 +268,8 @@ impl Arrivals {
             let surveys = join_all(Vec::from_iter(each.map(survey_counters))).await;
             for (number, counters) in numbers.iter().zip(surveys) {
                 let counters = counters.map_err(|why| why.to_string())?;
-                // Of two that arrive together, the older one is judged against the newer.
+                // When two backups arrive together, the newer joins first and the older is checked
+                // against it.
                 let is_first =
                     |node: &&Arc<Announcement>| node.is_arriving() && backup_ms(node) > newest;
                 if let Some(first) = counters.iter().find(is_first) {
@@ -281,8 +284,8 @@ impl Arrivals {
         Ok(())
     }
 
-    /// The counters that `store` is compared with in a partition; `None` if its backup is there
-    /// already.
+    /// The counters to compare `store` with in a partition; `None` if the partition has already
+    /// admitted the same backup.
     fn witnesses(
         &self,
         store: &Arriving,
@@ -297,12 +300,12 @@ impl Arrivals {
         let own = counters
             .iter()
             .find(|node| node.name == store.counter.name());
-        let is_of_its_service = |node: &&Announcement| {
+        let is_same_service = |node: &&Announcement| {
             let claims = own.and_then(|own| own.services.first().zip(node.services.first()));
             claims.is_some_and(|(own, its)| own.service.is_same(&its.service))
         };
         Ok(Some(Witnesses {
-            are_of_its_service: concerned.iter().any(is_of_its_service),
+            are_same_service: concerned.iter().any(is_same_service),
             counters: concerned.iter().map(connect).collect::<Result<_, _>>()?,
             are_complete: concerned.first().is_some_and(|node| node.complete),
         }))
@@ -313,8 +316,8 @@ fn backup_ms(node: &Announcement) -> Option<u64> {
     node.services.first()?.backup_ms
 }
 
-/// Which counters have items that a backup of this time must not harm: the complete ones with the
-/// fullest first, or else all. `None` if one was admitted with this backup.
+/// Selects the counters that the backup must not harm, largest first: the complete counters, or all
+/// admitted ones if none is complete. `None` if a counter was admitted with this backup.
 fn concerned(counters: &[Arc<Announcement>], taken_at_ms: u64) -> Option<Vec<&Announcement>> {
     let mut admitted = Vec::from_iter(counters.iter().map(|node| &**node));
     admitted.retain(|node| !node.is_arriving());
@@ -339,7 +342,7 @@ fn failed(counter: &dyn Peer) -> impl Fn(QueryError) -> String {
     move |error| format!("{}: {error}", counter.name())
 }
 
-/// A requirement that waits so long, and asks for no position.
+/// A requirement that waits up to `wait` and requests no position.
 fn within(wait: Duration) -> ReadRequirement {
     ReadRequirement {
         wait,
@@ -392,7 +395,7 @@ mod tests {
     use super::*;
     use headcount_log_amqp::{Role, ServiceClaim};
 
-    /// Counters with the traits that their names tell, for a backup of the time 50.
+    /// Runs `concerned` for a backup taken at time 50. Each name encodes a counter's properties.
     fn concerned_of(names: &[&str]) -> Option<Vec<String>> {
         let counter = |name: &&str| {
             let claim = ServiceClaim {
@@ -415,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_is_compared_with_what_is_live() {
+    fn a_backup_is_compared_with_admitted_counters() {
         let all = ["arriving same", "wiped", "behind", "full"];
         assert_eq!(concerned_of(&all).expect("compared"), ["full", "behind"]);
         assert_eq!(concerned_of(&all[..2]).expect("compared"), ["wiped"]);

@@ -1,7 +1,7 @@
-//! The partitions of a cluster: who holds each, and what its nodes are called.
+//! Maps a cluster's partitions to counters, replica names, directories and broker prefixes.
 //!
-//! Invariant: each partition is a cluster of its own. No object on the broker, no counter, no epoch
-//! and no directory belongs to two of them, nor to two numbers of partitions.
+//! Invariant: each partition is an independent cluster. No broker object, counter, epoch or
+//! directory is shared between partitions, or between layouts with different partition counts.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,8 +12,8 @@ use headcount_model::{CounterName, Division, Epoch, Holders, Partition, Partitio
 
 /// One partition of a cluster.
 pub struct ClusterPart {
-    /// Which one it is, and the layout that the broker keeps. `None` if there is only one: nothing
-    /// is called after it.
+    /// The partition and the layout stored on the broker. `None` in a single-partition cluster,
+    /// where names have no partition suffix.
     placed: Option<(Partition, Layout)>,
     holders: Holders,
 }
@@ -53,13 +53,13 @@ pub fn partitions(division: &Division, prefix: &str) -> Parts {
     holders.into_iter().map(part).collect()
 }
 
-/// What belongs to a partition is called after it: `p3of8`.
+/// The label in the names of a partition's directories and broker objects, such as `p3of8`.
 #[must_use]
 pub fn place(partition: Partition, partitioning: Partitioning) -> String {
     format!("p{partition}of{}", partitioning.count())
 }
 
-/// What the directory of a replica is called that a counter has since a change.
+/// The directory name of a replica that was assigned by membership change number `since`.
 #[must_use]
 pub fn dir_name((partition, since): (Partition, usize), partitioning: Partitioning) -> String {
     let place = place(partition, partitioning);
@@ -69,7 +69,7 @@ pub fn dir_name((partition, since): (Partition, usize), partitioning: Partitioni
     }
 }
 
-/// The name and the directory of the replica that `counter` has of a partition since a change.
+/// The replica name and directory name for a partition assigned to `counter` by change `since`.
 #[must_use]
 pub fn replica_names(
     counter: &CounterName,
@@ -90,14 +90,14 @@ fn prefix_of(prefix: &str, partition: Option<Partition>, partitioning: Partition
     }
 }
 
-/// What a counter is called in a partition that it holds since a change.
+/// The replica name for a partition assigned to `counter` by membership change `since`.
 fn replica_name(counter: &CounterName, partition: Option<Partition>, since: usize) -> CounterName {
     let replica = partition.and_then(|partition| counter.in_partition(partition, since));
     // The length of names was checked with the settings.
     replica.unwrap_or_else(|| counter.clone())
 }
 
-/// The limits of each partition's coordinator: together they have those of the settings.
+/// The limits of each partition's coordinator. The configured admission budget is split evenly.
 #[must_use]
 pub fn options_of_each(
     options: CoordinatorOptions,
@@ -117,7 +117,7 @@ impl ClusterPart {
         Self { placed, holders }
     }
 
-    /// The names of its counters.
+    /// The names of the partition's current replicas.
     #[must_use]
     pub fn counters(&self) -> Vec<CounterName> {
         let present = self.holders.present.iter();
@@ -126,7 +126,7 @@ impl ClusterPart {
             .collect()
     }
 
-    /// The names of the counters that held it before.
+    /// The names of the partition's former replicas.
     #[must_use]
     pub fn former(&self) -> Vec<CounterName> {
         let former = self.holders.former.iter();
@@ -135,7 +135,7 @@ impl ClusterPart {
             .collect()
     }
 
-    /// Which partition it is; `None` if there is only one.
+    /// The partition; `None` in a single-partition cluster.
     #[must_use]
     pub fn partition(&self) -> Option<Partition> {
         self.placed.as_ref().map(|(partition, _)| *partition)
@@ -165,7 +165,7 @@ impl ClusterPart {
         self.placed.as_ref().map(|(_, layout)| layout.clone())
     }
 
-    /// What a coordinator has to know about its counters.
+    /// The current replicas, former replicas and layout, as a coordinator's log needs them.
     #[must_use]
     pub fn named(&self) -> NamedCounters {
         NamedCounters {
@@ -175,7 +175,7 @@ impl ClusterPart {
         }
     }
 
-    /// The names of the replicas that a counter had of it.
+    /// The names of `counter`'s former replicas of this partition.
     pub(super) fn former_of(&self, counter: &CounterName) -> Vec<CounterName> {
         let former = self.holders.former.iter().filter(|(of, _)| of == counter);
         former
@@ -183,7 +183,7 @@ impl ClusterPart {
             .collect()
     }
 
-    /// Its place among the [`Parts`].
+    /// The partition's index in [`Parts`].
     #[must_use]
     pub fn number(&self) -> usize {
         self.partition().map_or(0, |partition| partition.0.into())
@@ -193,8 +193,8 @@ impl ClusterPart {
         replica_name(counter, self.partition(), since)
     }
 
-    /// What a counter runs of it: its present replica, and former ones that it still has, as
-    /// their directories show.
+    /// The replicas of this partition on `counter`: the current replica, and former replicas whose
+    /// directories still exist.
     #[must_use]
     pub fn replicas_of(
         &self,
@@ -229,7 +229,8 @@ impl ClusterPart {
         present.into_iter().chain(former).collect()
     }
 
-    /// Its log, for a node that knows of these `counters`. `amqp` is that of the whole cluster.
+    /// Derives the partition's broker options from the cluster-wide `amqp`, with `counters` as
+    /// witnesses.
     #[must_use]
     pub fn amqp(&self, amqp: &AmqpOptions, counters: Vec<CounterName>) -> AmqpOptions {
         let amqp = AmqpOptions {
@@ -244,24 +245,24 @@ impl ClusterPart {
         }
     }
 
-    /// Its log, for a node that knows of its present and its former counters.
+    /// The partition's broker options, with the current and former replicas as witnesses.
     pub(super) fn amqp_of_all(&self, amqp: &AmqpOptions) -> AmqpOptions {
         self.amqp(amqp, [self.counters(), self.former()].concat())
     }
 
-    /// The epoch of a coordinator's batches in it.
+    /// The epoch of a coordinator's batches in this partition.
     #[must_use]
     pub fn epoch(&self, epoch: Epoch) -> Epoch {
         epoch.in_partition(self.partition().unwrap_or(Partition(0)))
     }
 
-    /// The limits of a coordinator for it.
+    /// The limits of this partition's coordinator.
     #[must_use]
     pub fn options(&self, options: CoordinatorOptions) -> CoordinatorOptions {
         options_of_each(options, self.partitioning())
     }
 
-    /// Where a counter keeps the replica that it has since a change.
+    /// The directory of the replica that was assigned by membership change `since`.
     fn dir(&self, data_dir: &Path, since: usize) -> PathBuf {
         match self.partition() {
             None => data_dir.to_owned(),
@@ -270,39 +271,39 @@ impl ClusterPart {
     }
 }
 
-/// What a replica's directory is called from when it has ended until it is deleted.
+/// The path of a retired replica's directory until its deletion.
 #[must_use]
 pub fn ended_dir(dir: &Path) -> PathBuf {
     dir.with_extension("ended")
 }
 
-/// How a counter holds a replica.
+/// A replica's stage in its life cycle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Tenure {
-    /// It holds the partition.
+    /// The partition is currently assigned to this replica.
     Present,
-    /// The partition has moved to others, which may need this replica.
+    /// The partition has moved to other counters, which may still need this replica.
     Former,
-    /// Nobody needs it any more. Its queue and its data may remain.
+    /// The replica is retired. Its queue and data may still await deletion.
     Ended,
 }
 
 /// A replica of a partition that this node has.
 pub struct OwnReplica<'p> {
-    /// Its partition.
+    /// The replica's partition.
     pub part: &'p ClusterPart,
-    /// Its name as a counter.
+    /// The counter name under which the replica runs.
     pub name: CounterName,
-    /// The number of the change since which the counter has it.
+    /// The number of the membership change that assigned the replica.
     pub since: usize,
-    /// Its directory.
+    /// The replica's data directory.
     pub dir: PathBuf,
-    /// How the counter holds it.
+    /// Whether the replica is current, former or retired.
     pub tenure: Tenure,
 }
 
 impl OwnReplica<'_> {
-    /// Its log. `amqp` is that of the whole cluster.
+    /// Derives the replica's broker options from the cluster-wide `amqp`.
     #[must_use]
     pub fn amqp(&self, amqp: &AmqpOptions) -> AmqpOptions {
         let mut witnesses = vec![self.name.clone()];

@@ -1,8 +1,9 @@
-//! The partitions of a cluster and their moves. The settings decide who holds each (`layout`).
-//! After a change, new replicas catch up, coordinators name them (`renaming`), and the former
-//! replicas end (`retirement`). Restored replicas are judged before they join (`arrival`).
+//! Partition placement and moves. The settings assign partitions to counters (`layout`). After a
+//! change, new replicas catch up, coordinators switch to the new replicas (`renaming`), and the
+//! former replicas retire (`retirement`). Restored replicas are checked before joining (`arrival`).
 //!
-//! Invariant: each node derives its step from its settings and what it hears. Nobody leads a move.
+//! Invariant: moves have no leader. Each node derives its next step from settings and
+//! announcements.
 
 mod arrival;
 mod layout;

@@ -1,9 +1,9 @@
-//! When a replica is not needed any more because its partition has moved to other counters.
+//! Decides when a replica is no longer needed after its partition has moved to other counters.
 //!
-//! Invariant: a move is settled only once all counters that hold the partition now are complete,
-//! and every coordinator that is heard names them and no longer the former one. The former replica
-//! then checks that they have everything that it has ([`Handover`](headcount_counter::Handover)),
-//! before it ends.
+//! Invariant: a move is settled only once all successors are complete, and every live coordinator
+//! lists the successors and not the former replica. Before retiring, the former replica also
+//! verifies that the successors have all of its batches
+//! ([`Handover`](headcount_counter::Handover)).
 
 use tokio::time::Instant;
 
@@ -15,7 +15,7 @@ use headcount_runtime::timers::TIMERS;
 pub struct PartitionMove {
     former: CounterName,
     successors: Vec<CounterName>,
-    /// Since when the others have everything.
+    /// Since when the former replica has been continuously unneeded.
     settled_since: Option<Instant>,
     checked_at: Option<Instant>,
 }
@@ -38,12 +38,12 @@ impl PartitionMove {
         &self.successors
     }
 
-    /// Whether the others have been complete, and known to every coordinator, for a minute. Call
-    /// this every second with the nodes that the former replica hears.
+    /// Whether the successors have been complete, and known to every coordinator, for a minute.
+    /// Call this every second with the announcements that the former replica has received.
     pub fn is_settled(&mut self, nodes: &Nodes, now: Instant) -> bool {
         let before = self.checked_at.replace(now);
         if before.is_none_or(|before| now.duration_since(before) > TIMERS.silent_max) {
-            // Much may have happened meanwhile.
+            // A gap between checks may hide changes, so restart the settling period.
             self.settled_since = None;
         }
         let is_quiet = self.why_needed(nodes, now).is_none();
@@ -52,13 +52,12 @@ impl PartitionMove {
             .is_some_and(|since| now.duration_since(since) >= TIMERS.settled_min)
     }
 
-    /// Begins the minute again, because the former replica is needed for another reason.
+    /// Restarts the settling period, because the former replica is needed for another reason.
     pub fn unsettle(&mut self) {
         self.settled_since = None;
     }
 
-    /// Why the former replica is still needed, according to the nodes that are heard; `None` if it
-    /// is not.
+    /// Why the former replica is still needed according to recent announcements, or `None`.
     #[must_use]
     pub fn why_needed(&self, nodes: &Nodes, now: Instant) -> Option<String> {
         let heard = nodes.values();
@@ -87,7 +86,7 @@ impl PartitionMove {
     }
 }
 
-/// Whether a counter was just heard to be complete on this broker.
+/// Whether a counter recently announced on this broker that it is started and complete.
 pub(super) fn is_heard_complete(nodes: &Nodes, name: &CounterName, now: Instant) -> bool {
     nodes.values().any(|sighting| {
         let node = &sighting.announcement;

@@ -1,9 +1,10 @@
-//! When a running coordinator takes the counters that its changed settings name.
+//! Decides when a running coordinator switches to the counters in its reloaded settings.
 //!
-//! Invariant: the moment only matters for availability: strong reads depend on the named counters.
-//! Any moment is as safe as a restart with the new settings, because the log reports names only
-//! once it reaches them. After a restart, other coordinators remember the earlier names for a
-//! minute, but no answer relies on that: one that starts later never hears them.
+//! Invariant: the timing affects only availability, since strong reads depend on the configured
+//! counters. Switching at any time is as safe as restarting with the new settings, because the log
+//! reports counters only once it reaches their queues. After a restart, other coordinators remember
+//! the previous counters for a minute, but no answer relies on that: a coordinator that starts
+//! later never learns of them.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -24,9 +25,9 @@ use headcount_runtime::supervisor::Task;
 /// Interval at which a coordinator checks whether the new replicas of a change are complete.
 const CHANGE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Lets the coordinators of all partitions name the counters of each change, once all new replicas
-/// are complete. They do it together: the broker keeps a change for the whole cluster, and a
-/// coordinator that lacks it can't repair queues.
+/// Applies each membership change to the coordinators of all partitions, once all new replicas are
+/// complete. The coordinators switch together: the broker stores a change for the whole cluster,
+/// and a coordinator without the change can't repair queues.
 pub async fn follow_changes(
     nodes: &[CoordinatorNode],
     parts: &Parts,
@@ -34,18 +35,18 @@ pub async fn follow_changes(
     amqp: &AmqpOptions,
 ) -> Infallible {
     let mut changes = pin!(changes.fuse());
-    // At once, because counters that follow begin a change only when they hear of it.
-    let (announced, announcing) = watch::channel(of_first(parts, amqp));
+    // Announce immediately: counters that follow the coordinators wait for this to begin a change.
+    let (announced, announcing) = watch::channel(first_partition_options(parts, amqp));
     if parts.len() > 1 {
         let announcing = announce_division(announcing);
         amqp.supervisor.spawn(Task::DivisionAnnouncer, announcing);
     }
-    // A log postpones the last changes at its start if no counter has begun with them.
+    // At startup, a log postpones the latest changes if no counter has begun to apply them.
     let mut next = (parts.len() > 1).then(|| Arc::clone(parts));
     loop {
         tokio::select! {
             Some(parts) = changes.next() => {
-                announced.send_replace(of_first(&parts, amqp));
+                announced.send_replace(first_partition_options(&parts, amqp));
                 next = Some(parts);
             }
             () = tokio::time::sleep(CHANGE_INTERVAL), if next.is_some() => {}
@@ -63,8 +64,8 @@ pub async fn follow_changes(
     }
 }
 
-/// The log of the first partition.
-fn of_first(parts: &Parts, amqp: &AmqpOptions) -> Arc<AmqpOptions> {
+/// The broker options of the first partition.
+fn first_partition_options(parts: &Parts, amqp: &AmqpOptions) -> Arc<AmqpOptions> {
     Arc::new(
         parts
             .first()
@@ -73,16 +74,16 @@ fn of_first(parts: &Parts, amqp: &AmqpOptions) -> Arc<AmqpOptions> {
 }
 
 impl CoordinatorNode {
-    /// Asks the log to [take](headcount_log_amqp::AmqpLog::rename) other names. Their counters are
-    /// listed at once, so that one that never starts is seen.
+    /// Asks the log to [switch](headcount_log_amqp::AmqpLog::rename) to other counters. The status
+    /// lists the new counters immediately, so operators notice a counter that never starts.
     pub fn rename(&self, next: NamedCounters, when: Rename) {
         let names = next.counters.iter().map(CounterName::to_string);
         self.coordinator.note_planned(names.collect());
         self.log.rename(next, when);
     }
 
-    /// Whether it is time to [name](headcount_log_amqp::AmqpLog::rename) these counters: those that
-    /// it does not name yet are complete.
+    /// Whether all new counters in `next` are complete, so that the log may
+    /// [switch](headcount_log_amqp::AmqpLog::rename) to them.
     #[must_use]
     pub fn is_ready_for(&self, next: &[CounterName]) -> bool {
         let named = self.log.status().borrow().named.clone();

@@ -1,8 +1,8 @@
-//! Replicas of partitions that have moved to other counters. They run until nobody needs them.
+//! Retires the replicas of partitions that have moved to other counters.
 //!
-//! Invariant: such a replica ends only once its move is settled ([`PartitionMove`]) and its
-//! successors have everything that it has. Its end is durable before its queue is deleted, and its
-//! data is deleted last, so a node that crashes in between finds what is still to be done.
+//! Invariant: a replica retires only once the move is settled ([`PartitionMove`]) and the
+//! successors have all of its batches. The retirement is made durable first, then the queue is
+//! deleted, then the data, so a node that crashes in between can resume.
 
 use std::time::Duration;
 
@@ -20,17 +20,17 @@ use headcount_model::CounterName;
 
 /// Interval at which a replica of a moved partition checks whether it may end.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Pause after the broker did not delete a queue.
+/// Delay before retrying a failed queue deletion.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
-/// A running replica, as its retirement needs it.
+/// The operations needed to retire a running replica.
 pub trait RetiringReplica: Send + 'static {
-    /// What it leaves on its disk.
+    /// The data that a stopped replica leaves on disk.
     type Data: Send;
-    /// Why it can't be ended or deleted.
+    /// A failure to stop or delete the replica.
     type Error;
 
-    /// The other nodes of its partition.
+    /// The other nodes of the replica's partition.
     fn nodes(&self) -> Nodes;
 
     /// Runs [`Handover::verify`](headcount_counter::Handover::verify). The flag is always false.
@@ -40,23 +40,23 @@ pub trait RetiringReplica: Send + 'static {
         _: bool,
     ) -> BoxFuture<'static, Result<(), NotHandedOver>>;
 
-    /// Stops it, and marks it durably as [ended](super::Tenure::Ended).
+    /// Stops the replica and durably marks it as [ended](super::Tenure::Ended).
     fn end(self) -> impl Future<Output = Result<Self::Data, Self::Error>> + Send;
 
-    /// Deletes its data, with that mark.
+    /// Deletes the replica's data, including the mark that `end` wrote.
     fn delete(data: Self::Data) -> impl Future<Output = Result<(), Self::Error>> + Send;
 }
 
-/// The place in the cluster of a replica whose partition has moved.
+/// Identifies a replica whose partition has moved.
 pub struct FormerReplica {
     name: CounterName,
     amqp: AmqpOptions,
-    /// The partitions by the present settings, and the place of its own.
+    /// The currently configured partitions, and the index of this replica's partition.
     parts: (watch::Receiver<Parts>, usize),
 }
 
 impl FormerReplica {
-    /// `amqp` is of its partition. `parts` follows the settings.
+    /// Describes `own`. `amqp` holds the partition's broker options; `parts` tracks the settings.
     #[must_use]
     pub fn new(own: &OwnReplica<'_>, amqp: AmqpOptions, parts: watch::Receiver<Parts>) -> Self {
         Self {
@@ -76,8 +76,8 @@ impl FormerReplica {
         PartitionMove::new(self.name.clone(), self.part(ClusterPart::counters))
     }
 
-    /// Deletes the queue, and then the data. If the broker is away, or the others have lost
-    /// something since, it waits however long that takes.
+    /// Deletes the queue, then the data. Retries indefinitely while the broker is unreachable or a
+    /// successor has become incomplete again.
     async fn remove<R: RetiringReplica>(self, data: R::Data) -> Result<(), R::Error> {
         let why_not = |nodes: &Nodes| self.moved().why_needed(nodes, Instant::now());
         while let Err(error) = remove_counter_unless(self.amqp.clone(), &self.name, &why_not).await
@@ -101,12 +101,12 @@ struct Retirement<R> {
     moved: PartitionMove,
 }
 
-/// A replica, and the successors that have everything that it has; `None` if they do not.
+/// A handover check's result: the replica and the verified successors, or `None` on failure.
 type Checked = (CounterName, Option<Vec<CounterName>>);
 
 impl<R: RetiringReplica> Retirement<R> {
-    /// Starts to check whether its successors have everything that it has, once the move is
-    /// settled. If they do not, or others succeed them, it has to settle again.
+    /// Starts the handover check once the move is settled. If the check fails or the successors
+    /// change, the move has to settle again.
     fn check(&mut self, now: Instant) -> Option<BoxFuture<'static, Checked>> {
         let moved = self.former.moved();
         if moved.successors() != self.moved.successors() {
@@ -130,7 +130,8 @@ impl<R: RetiringReplica> Retirement<R> {
         Some(checked.boxed())
     }
 
-    /// Whether it may end after this check: nobody needs it, as far as it hears.
+    /// Whether the replica may retire: the check passed for the current successors, and no recent
+    /// announcement shows a need for the replica.
     fn may_end(&self, (name, successors): &Checked, now: Instant) -> bool {
         let moved = self.former.moved();
         self.former.name == *name
@@ -145,7 +146,7 @@ impl<R: RetiringReplica> Retirement<R> {
     }
 }
 
-/// The replicas of a node whose partitions have moved, until nothing is left of them.
+/// Tracks a node's former replicas until their queues and data are deleted.
 pub struct Retirements<R: RetiringReplica> {
     running: Vec<Retirement<R>>,
     checks: FuturesUnordered<BoxFuture<'static, Checked>>,
@@ -177,7 +178,7 @@ impl<R: RetiringReplica> Retirements<R> {
         });
     }
 
-    /// Adds what a replica has left that ended before the node started.
+    /// Resumes the cleanup of a replica that retired before the node started.
     pub fn resume(&self, former: FormerReplica, data: R::Data) {
         self.removals.push(former.remove::<R>(data).boxed());
     }
@@ -187,14 +188,14 @@ impl<R: RetiringReplica> Retirements<R> {
         self.running.iter().map(|retirement| &retirement.replica)
     }
 
-    /// The same, for a node that stops.
+    /// Returns the replicas that still run, for shutdown.
     pub fn into_running(self) -> impl Iterator<Item = R> {
         self.running
             .into_iter()
             .map(|retirement| retirement.replica)
     }
 
-    /// Waits for the next event and handles it. Dropping the future loses nothing.
+    /// Waits for the next event and handles it. Cancel-safe.
     ///
     /// # Errors
     /// A replica can't be ended or deleted. The next start tries again.
@@ -216,11 +217,11 @@ impl<R: RetiringReplica> Retirements<R> {
     }
 }
 
-/// Deletes the queues of all replicas that a counter had, which has left the cluster and can't do
-/// that itself. Those that are deleted already are no error. `amqp` is that of the whole cluster.
+/// Deletes the queues of all replicas of a counter that has left the cluster and can't clean up
+/// itself. Queues that are already gone are ignored. `amqp` holds the cluster-wide options.
 ///
 /// # Errors
-/// One of them is still needed, or an operation fails. Others may have been deleted.
+/// A replica is still needed, or a broker operation fails. Other queues may have been deleted.
 pub async fn remove_departed(
     amqp: &AmqpOptions,
     parts: &Parts,
@@ -235,7 +236,7 @@ pub async fn remove_departed(
         let why_not = |nodes: &Nodes| moved.why_needed(nodes, Instant::now());
         remove_counter_unless(part.amqp_of_all(amqp), &name, &why_not).await
     });
-    // All run to their end: one that is dropped would hold the lock of its partition for a while.
+    // Let every removal finish: a cancelled removal would hold its partition's lock for a while.
     join_all(removed)
         .await
         .into_iter()
@@ -311,7 +312,7 @@ mod tests {
         Spare(nodes.into())
     }
 
-    /// The first check of a replica that hears `b`, and when it ended.
+    /// Runs the first handover check with `b` as successor. Also returns the time of the check.
     fn first_check(parts: watch::Receiver<Parts>) -> (Retirement<Spare>, Checked, Instant) {
         let start = Instant::now();
         let former = FormerReplica {
@@ -335,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn a_check_counts_only_while_its_successors_stay_and_are_heard() {
+    fn a_handover_check_expires_if_successors_change_or_fall_silent() {
         let (settings, parts) = watch::channel(held_by("b", 0));
         let (mut retirement, checked, now) = first_check(parts);
         assert!(retirement.may_end(&checked, now));

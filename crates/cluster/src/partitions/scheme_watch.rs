@@ -1,6 +1,6 @@
-//! Follows what coordinators announce about the partitions, for a node without such settings.
+//! Tracks the partition settings that coordinators announce, for a node that has none configured.
 //!
-//! Invariant: a scheme that the node refuses changes nothing, and is logged once in a row.
+//! Invariant: a refused scheme changes nothing, and consecutive repeats are logged only once.
 
 use tokio::sync::mpsc;
 
@@ -8,7 +8,7 @@ use headcount_log_amqp::{AmqpOptions, Heard, hear_divisions};
 use headcount_model::Division;
 use headcount_runtime::supervisor::Task;
 
-/// Announcements that wait for the node. Further ones are dropped; they are repeated.
+/// The most buffered announcements. Dropping the excess is safe, because coordinators repeat them.
 const HEARD_MAX: usize = 64;
 
 /// The announcements of coordinators.
@@ -38,14 +38,13 @@ impl SchemeWatch {
         }
     }
 
-    /// Waits for a scheme in which `later` finds a change. Dropping the future loses nothing.
+    /// Waits for a scheme in which `later` finds a change. Cancel-safe.
     pub async fn changed<T>(
         &mut self,
         later: impl Fn(&Division) -> Result<Option<T>, String>,
     ) -> T {
         loop {
-            // Replicas find out for themselves if their broker was replaced by one with another
-            // cluster.
+            // Replicas detect on their own that the broker now holds a different cluster.
             let Heard::Several(cluster) = self.heard().await else {
                 continue;
             };

@@ -21,15 +21,15 @@ pub(crate) type CommittedGuard<'c> = RwLockReadGuard<'c, CommittedState>;
 
 /// What a query that was not answered at once waits for.
 struct Wanted<'r> {
-    /// Without what cold epochs cover.
+    /// The requirement, minus the batches found in cold epochs.
     requirement: Cow<'r, ReadRequirement>,
-    /// The cold epochs among which it was looked up.
+    /// The digest of the cold epochs at the last lookup.
     looked_up: Option<EpochsDigest>,
     deadline: Instant,
 }
 
 impl Wanted<'_> {
-    /// Whether cold epochs may have some of it.
+    /// Whether some required batches may be in cold epochs that have not been searched.
     fn may_be_cold(&self, committed: &CommittedState) -> bool {
         let (position, mut epochs) = (committed.position(), self.requirement.batches.iter());
         position.cold() != self.looked_up
@@ -59,7 +59,7 @@ impl<R: StoreReader> LocalCounter<R> {
                 value: value(&committed),
             })
         };
-        // What is rare is boxed: it would enlarge the future of every query.
+        // Rare paths are boxed to keep every query's future small.
         let Answer {
             mut coverage,
             value,
@@ -193,8 +193,8 @@ impl<R: StoreReader> LocalCounter<R> {
     }
 
     fn coverage_of(&self, committed: &CommittedState, requirement: &ReadRequirement) -> Coverage {
-        // After a loss, nobody relies on earlier answers. A machine that was restored with its
-        // memory repeats its commits, and then its log reports a loss.
+        // Changing `life` after a loss invalidates earlier answers. A machine restored from a
+        // memory snapshot reuses commit numbers, and its log then reports a loss.
         let life = self.life.wrapping_add(self.progress.loss_mark());
         let commits = committed.commits();
         let is_known = |since: &Revision| since.leads_to(Revision { life, commits });

@@ -1,7 +1,6 @@
 //! The query handle of a counter in the same process.
 //!
-//! Invariant: it reads only the last committed state of its store, and no read waits for the task
-//! that writes.
+//! Invariant: queries read only the last committed state, and no read waits for the writer task.
 
 #[cfg(test)]
 mod tests;
@@ -48,7 +47,7 @@ pub type Disconnected = Arc<dyn Fn() -> Option<String> + Send + Sync>;
 /// Maximum concurrent reads of the disk, each on its own thread. Further reads wait for a permit.
 const DISK_READS_MAX: usize = 64;
 
-/// Timeout for such a permit. A read that waits keeps files of the store from being removed.
+/// Timeout for a disk read permit. A waiting read prevents the removal of store files.
 const DISK_READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl<R: StoreReader> LocalCounter<R> {
@@ -72,7 +71,7 @@ impl<R: StoreReader> LocalCounter<R> {
         }
     }
 
-    /// Sets what its status says about its connection to the log.
+    /// Sets the callback that reports the log connection's state in the status.
     #[must_use]
     pub fn with_connection(self, disconnected: Disconnected) -> Self {
         Self {
@@ -119,8 +118,7 @@ impl<R: StoreReader> LocalCounter<R> {
         true
     }
 
-    /// Whether the counter takes nothing from its log, for the rest of this incarnation or while
-    /// its disk is full.
+    /// Whether consumption has stopped, either until a restart or while the disk is full.
     pub(crate) fn is_halted(&self) -> bool {
         self.progress.problem().is_some()
     }

@@ -14,12 +14,12 @@ use tokio::time::Instant;
 use super::waiting::Waiters;
 use headcount_model::{BatchId, Epoch, LossId, Partition, Sequence};
 
-/// Counters of this incarnation.
+/// The task's statistics since the process started.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct TaskStats {
     /// Age of the last applied batch when it was committed, in milliseconds.
     pub lag_ms: u64,
-    /// When that was.
+    /// When the last batch was committed.
     pub applied_at: Option<Instant>,
     /// Batches applied.
     pub applied: u64,
@@ -40,7 +40,7 @@ pub(crate) struct TaskStats {
 }
 
 impl TaskStats {
-    /// Adds a commit to the mean, with the weight of a round trip in that of TCP (RFC 6298).
+    /// Updates the moving average of commit times, weighted like TCP's smoothed RTT (RFC 6298).
     pub(crate) fn add_commit(&mut self, duration: Duration) {
         let commit_us = duration.as_micros() as u64;
         self.commit_us = match self.commit_us {
@@ -50,16 +50,15 @@ impl TaskStats {
     }
 }
 
-/// How long the lag of a batch is that of the counter. Then it has applied all that it received.
+/// How long the last batch's lag is reported as the counter's lag. After that, the counter is idle.
 const LAG_VALID: Duration = Duration::from_secs(10);
 
 /// Maximum barrier epochs that are remembered. Each barrier has its own epoch and is queried within
 /// seconds. If a barrier is forgotten, the node that waits for it publishes another.
 const EPOCHS_MAX: usize = 16_384;
 
-/// The last barrier of each epoch, with its number among all notes. Earlier releases used one epoch
-/// for all barriers of an incarnation; in such an epoch, a later barrier also stands for the
-/// earlier ones.
+/// The last barrier of each epoch, with its arrival number. Earlier releases used one epoch for all
+/// barriers of an incarnation; in such an epoch, a later barrier implies the earlier ones.
 #[derive(Default)]
 struct SeenBarriers {
     last: BTreeMap<(Partition, Epoch), (Sequence, u64)>,
@@ -99,7 +98,7 @@ struct Shared {
     loss_mark: AtomicU64,
     /// Why batches may have been lost, and when that was reported.
     doubt: Mutex<Option<(String, Instant)>>,
-    /// When the oldest delivery arrived that is not committed.
+    /// When the oldest uncommitted delivery arrived.
     pending_since: Mutex<Option<Instant>>,
     catch_up: Mutex<Option<String>>,
     /// What the last catch-up brought, and when.
@@ -108,10 +107,10 @@ struct Shared {
     full: Mutex<Option<String>>,
 }
 
-/// The task's end. Dropping it reports to all waiters that the task has ended.
+/// The task's handle to the shared state. Dropping it tells all waiters that the task has ended.
 pub(crate) struct Progress(Arc<Shared>);
 
-/// The queries' end; cheap to clone.
+/// The queries' handle to the shared state; cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Watching(Arc<Shared>);
 
@@ -169,7 +168,7 @@ impl Progress {
         self.0.waiters.lacks_any(batches)
     }
 
-    /// Records that batches may have been lost, and that the store has made `commits`.
+    /// Changes the loss mark after a possible loss. `commits` is the store's commit count.
     pub(crate) fn mark_loss(&self, commits: u64) {
         let mark = LossId::new(commits, self.losses()).0;
         self.0.loss_mark.store(mark, Ordering::Release);
@@ -180,7 +179,7 @@ impl Progress {
         *self.0.doubt.lock() = Some((why, Instant::now()));
     }
 
-    /// Records since when a delivery waits for its commit.
+    /// Records when the oldest uncommitted delivery arrived.
     pub(crate) fn set_pending(&self, since: Option<Instant>) {
         *self.0.pending_since.lock() = since;
     }
@@ -219,7 +218,7 @@ impl Drop for Progress {
 }
 
 impl Watching {
-    /// The counters so far.
+    /// The task's current statistics.
     pub(crate) fn stats(&self) -> TaskStats {
         *self.0.stats.lock()
     }
@@ -293,8 +292,8 @@ impl Watching {
         self.unseen(barriers).is_none()
     }
 
-    /// The first of `barriers` for which neither it nor a later one of its epoch has passed through
-    /// the queue in this incarnation.
+    /// The first of `barriers` that has not passed through the queue in this incarnation. A later
+    /// barrier of the same epoch also counts.
     pub(crate) fn unseen(&self, barriers: &[BatchId]) -> Option<BatchId> {
         if barriers.is_empty() {
             return None;
@@ -309,7 +308,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn notes_are_bounded_and_the_oldest_is_forgotten() {
+    fn seen_barriers_are_bounded_and_the_oldest_is_evicted() {
         let (progress, watching) = Progress::new();
         let barrier = |epoch: usize| BatchId {
             partition: Partition(0),

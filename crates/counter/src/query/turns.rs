@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn shares_that_want_all_places_end_with_equal_parts() {
+    fn competing_callers_get_equal_numbers_of_slots() {
         let (turns, counter) = (Turns::default(), Number::unique());
         let mut all = ["a", "b", "c", "d"].map(|key| fill(&turns, counter, key));
         assert_eq!(all.each_ref().map(Vec::len), [16, 8, 5, 4]);
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn more_shares_than_turns_go_round() {
+    fn waiting_callers_are_served_round_robin() {
         let (turns, counter) = (Turns::default(), Number::unique());
         let keys = "aaaaabbbcc".split_inclusive(|_| true);
         let place = |key| (key, enter(&turns, counter, key).expect("a place"));

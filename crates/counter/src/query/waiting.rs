@@ -1,8 +1,7 @@
 //! Queries that wait for a commit to bring what they lack.
 //!
-//! Invariant: a commit wakes only the queries that lack something that it brought. A commit that
-//! brings nothing that a query lacks wakes none; while no query waits, it only reads the number of
-//! waiters. The number of waiters is bounded.
+//! Invariant: a commit wakes only the queries that wait for something in that commit. Without
+//! waiters, a commit only reads the waiter count. The number of waiters is bounded.
 //!
 //! A query may lack several things. It registers for one at a time. When that has arrived, the
 //! query is checked again and registers for the next.
@@ -123,17 +122,16 @@ impl Waiters {
         }
     }
 
-    /// Whether any query waits. The caller has just published what a query may lack, under a lock
-    /// that a waiter takes to check for it (the lock of the committed or of the barriers). A waiter
-    /// that checked before had registered before, which is visible here; a waiter that checks later
-    /// finds what was published.
-    fn somebody_waits(&self) -> bool {
+    /// Whether any query waits. No wake-up is lost: the caller has just published its change under
+    /// the lock that waiters take to check (committed state or barriers). A waiter that checked
+    /// earlier had already registered and is visible here; a later check sees the change.
+    fn has_waiters(&self) -> bool {
         self.registered.load(Ordering::Acquire) > 0
     }
 
     /// Whether any waiter lacks one of `batches`.
     pub(crate) fn lacks_any(&self, batches: &[BatchId]) -> bool {
-        if !self.somebody_waits() {
+        if !self.has_waiters() {
             return false;
         }
         let state = self.state.lock();
@@ -143,14 +141,14 @@ impl Waiters {
 
     /// Wakes the waiters that lack one of `batches`.
     pub(crate) fn wake_for_batches(&self, batches: &[BatchId]) {
-        if self.somebody_waits() {
+        if self.has_waiters() {
             self.wake(batches.iter().map(|id| only(Lack::Batch(*id))));
         }
     }
 
     /// Wakes the waiters that lack one of `barriers`, or an earlier one of its epoch.
     pub(crate) fn wake_for_barriers(&self, barriers: &[BatchId]) {
-        if !barriers.is_empty() && self.somebody_waits() {
+        if !barriers.is_empty() && self.has_waiters() {
             let until = |id: &BatchId| {
                 let first = BatchId {
                     sequence: Sequence::MIN,
@@ -164,7 +162,7 @@ impl Waiters {
 
     /// Wakes all waiters: anything may have arrived.
     pub(crate) fn wake_all(&self) {
-        if self.somebody_waits() {
+        if self.has_waiters() {
             let mut state = self.state.lock();
             let woken = std::mem::take(&mut state.index);
             self.registered.store(0, Ordering::Release);
@@ -223,7 +221,7 @@ impl Registered<'_> {
     /// Resolves once what the waiter lacks has arrived.
     ///
     /// # Errors
-    /// If it will not arrive.
+    /// The task has ended.
     pub(crate) async fn woken(&mut self) -> Result<(), TaskEnded> {
         (&mut self.woken).await.map_err(|_| TaskEnded)
     }
@@ -270,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn each_event_wakes_those_that_it_concerns() {
+    fn each_event_wakes_only_matching_waiters() {
         let waiters = Waiters::new();
         let lacks = [
             Lack::Batch(id(1, 5)),
@@ -306,11 +304,11 @@ mod tests {
         assert!(!waiters.lacks_any(&[id(1, 6)]), "it was dropped");
         waiters.wake_all();
         assert_eq!(woken(&mut waiting), [3, 5, 6]);
-        assert!(!waiters.somebody_waits());
+        assert!(!waiters.has_waiters());
     }
 
     #[test]
-    fn an_end_is_told_to_those_who_wait_and_those_who_come() {
+    fn shutdown_is_reported_to_current_and_future_waiters() {
         let waiters = Waiters::new();
         let mut early = waiters.register(Lack::Completeness);
         assert!(early.woken().now_or_never().is_none());
@@ -323,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn places_are_bounded_for_each_kind_and_come_back() {
+    fn permits_are_limited_per_kind_and_released_on_drop() {
         let waiters = Waiters::new();
         let enter_all =
             |proving| -> Vec<_> { std::iter::from_fn(|| waiters.enter(proving)).collect() };

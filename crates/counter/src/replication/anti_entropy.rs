@@ -1,8 +1,8 @@
 //! Anti-entropy: carries out what [`catch_up`](crate::catch_up) decides. It queries peers, sends
 //! barriers and fetches snapshots.
 //!
-//! Invariant: it never blocks consumption. It runs one round at a time, and a round that fails
-//! changes nothing except what a whole snapshot brought.
+//! Invariant: anti-entropy never blocks consumption. One round runs at a time, and a failed round
+//! leaves no changes other than fully ingested snapshots.
 //!
 //! A snapshot that is fetched takes effect as a whole, or not at all.
 
@@ -30,8 +30,8 @@ use headcount_store::StoreReader;
 use headcount_telemetry as telemetry;
 use headcount_telemetry::GaugeShare;
 
-/// How long a counter waits until all batches reach its queue before it takes a snapshot that
-/// cannot make it complete. It needs another snapshot afterwards.
+/// How long a counter waits for all coordinators to publish to its queue. After that, the counter
+/// fetches a snapshot anyway, and needs a second snapshot to become complete.
 const REACHED_PATIENCE: Duration = Duration::from_secs(15);
 
 /// How long to keep a barrier that a complete counter has not applied yet. A counter that always
@@ -39,11 +39,10 @@ const REACHED_PATIENCE: Duration = Duration::from_secs(15);
 /// a restart or a purge of its queue, it never applies the barrier.
 const KEPT_MAX: Duration = Duration::from_secs(600);
 
-/// Pause after a snapshot found no space on the disk, since the next attempt transfers it from its
-/// beginning.
+/// Delay after a snapshot ran out of disk space. Long, because a retry transfers everything again.
 const FULL_PAUSE: Duration = Duration::from_secs(60);
 
-/// Intervals and timeouts of a [`AntiEntropy`].
+/// Intervals and timeouts of [`AntiEntropy`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AntiEntropyOptions {
     /// Interval at which a counter that is not complete looks for a complete one.
@@ -102,7 +101,7 @@ pub struct AntiEntropy<R, L> {
     /// Barriers of an earlier round, when they passed, and how many losses there were. Since then,
     /// all batches have reached this counter.
     kept: Option<(Vec<BatchId>, Instant, u64)>,
-    /// The last answer of each peer of which this counter had everything.
+    /// For each peer, the last revision at which this counter had all of the peer's batches.
     compared: HashMap<String, Revision>,
     /// The forks of each peer.
     pub(crate) forks: HashMap<String, PeerForks>,
@@ -124,7 +123,7 @@ pub(crate) enum RoundError {
 }
 
 impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
-    /// Anti-entropy for `own`, whose queue `barriers` pass through.
+    /// Creates anti-entropy for `own`. `barriers` must use the same counter's queue.
     #[must_use]
     pub fn new(
         own: LocalCounter<R>,
@@ -200,7 +199,7 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
     /// Runs one round. Returns whether this counter is complete.
     async fn round(&mut self) -> Result<bool, RoundError> {
         if self.own.is_halted() {
-            // No barrier passes through its queue any more: nothing could be proved.
+            // A halted counter receives no barriers, so a round could prove nothing.
             return Ok(false);
         }
         // Read this first: a loss that is reported later requires a round of its own.
@@ -251,7 +250,7 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
                     completes,
                 } => {
                     if own.complete {
-                        tell_missed(&missing);
+                        log_missed(&missing);
                     }
                     tried.push(peer.clone());
                     let completes = completes.then_some(losses);
@@ -383,7 +382,7 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
     }
 }
 
-fn tell_missed(missing: &Requirement) {
+fn log_missed(missing: &Requirement) {
     tracing::warn!(
         batches = missing.count(),
         "batches did not come through this counter's queue, which may have been purged; fetching \
@@ -407,7 +406,7 @@ fn has_complete(peers: &[PeerInfo]) -> bool {
 /// What a counter holds, according to an answer for which no batch was required.
 fn holding(coverage: Coverage, is_trusted: bool) -> Holding {
     Holding {
-        // So a partition that is not covered is not complete.
+        // No batch was required, so only an incomplete partition is reported as not covered.
         complete: is_trusted && coverage.has_batches(),
         position: coverage.covered,
     }
@@ -453,7 +452,7 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
         Ok(())
     }
 
-    /// Ingests a snapshot, unless it or its peer fails. Returns whether it did.
+    /// Tries to ingest a snapshot. Returns `false` if the peer or the transfer fails.
     pub(crate) async fn fetch_if_possible(
         &self,
         peer: &str,

@@ -32,7 +32,7 @@ pub type CopyFiles = Arc<dyn Fn(&[String], u64) -> Result<BackupChunks, StoreErr
 pub type PassBarriers =
     Arc<dyn Fn() -> BoxFuture<'static, Result<Vec<BatchId>, NoBarrier>> + Send + Sync>;
 
-/// Timeout for a peer to tell what it has.
+/// Timeout for a peer to report its position.
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Timeout for the counter to get what its peers have.
@@ -46,7 +46,7 @@ pub struct Backups<R> {
     pass_barriers: PassBarriers,
     peers: Peers,
     distrust: Distrust,
-    /// Whether everything acknowledged is committed, also while the disk is full.
+    /// Whether the counter is standalone: all acknowledged data is committed, even on a full disk.
     is_alone: bool,
     one: Arc<Semaphore>,
 }
@@ -104,7 +104,7 @@ impl<R: StoreReader> Backups<R> {
             Err(ControlError::Full(what)) => return Err(BackupRefused::Full(what)),
             Err(error) => return Err(QueryError::Unreachable(error.to_string()).into()),
         }
-        // The checkpoint has the losses that were noticed meanwhile.
+        // Check again: the checkpoint includes any loss reported in the meantime.
         self.check_complete().await
     }
 
@@ -134,9 +134,9 @@ impl<R: StoreReader> Backups<R> {
         })
     }
 
-    /// Waits until the counter has every batch that one of its peers had after the barriers. A
-    /// coordinator that does not name this counter may have acknowledged batches without a copy for
-    /// it, and a queue may have lost its last batches.
+    /// Waits until the counter has every batch that any peer had after the barriers. A coordinator
+    /// that does not list this counter may have acknowledged batches without publishing them to
+    /// this counter's queue, and a queue may have lost its last batches.
     async fn get_what_peers_have(&self, barriers: &[BatchId]) -> Result<(), BackupRefused> {
         let after = ReadRequirement {
             barriers: barriers.to_vec(),

@@ -20,8 +20,8 @@ use headcount_store::StoreReader;
 /// Timeout for a barrier to pass through the queue.
 pub(crate) const BARRIER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long to wait for the first barrier before another one is sent. The pause doubles with each,
-/// so that a long queue gets few.
+/// How long to wait before sending another barrier. The delay doubles each time, so that a long
+/// queue receives few barriers.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 
 /// Sends barriers through the queue of one counter. Cheap to clone.
@@ -57,17 +57,18 @@ impl<R: StoreReader, L: Log> Barriers<R, L> {
         }
     }
 
-    /// Gives barriers up after this time.
+    /// Sets the barrier timeout.
     #[cfg(test)]
     pub(crate) fn within(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
     }
 
-    /// Appends a barrier to each partition and waits until they have passed through this counter's
-    /// queue. Sends others meanwhile: the queue may have been created, or purged, after the first.
+    /// Appends a barrier to each partition and waits for the barriers to pass through this
+    /// counter's queue. Keeps sending new barriers, in case the queue was created or purged in the
+    /// meantime.
     ///
     /// # Errors
-    /// None has passed in time.
+    /// No barrier passed in time.
     pub async fn pass(&self) -> Result<Vec<BatchId>, NoBarrier> {
         let deadline = Instant::now() + self.timeout;
         let (mut sent, mut pause) = (Vec::new(), FIRST_PAUSE);

@@ -1,7 +1,7 @@
-//! The cold epochs of a counter: how it reports them, and how it compares them with a peer's.
+//! Reports a counter's cold epochs, which are kept only on disk, and compares them with a peer's.
 //!
-//! Invariant: a comparison misses no batch that the peer has and this counter lacks, whichever
-//! epochs are cold on either side. It keeps in memory one page, and what this counter lacks.
+//! Invariant: a comparison finds every batch that the peer has and this counter lacks, whichever
+//! epochs are cold on either side. Only one page and the missing batches are held in memory.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ impl<R: StoreReader> LocalCounter<R> {
         self.finish(self.reader.read_position(position, read)).await
     }
 
-    /// The epochs of `batches` of which `position` does not have everything.
+    /// The epochs in `batches` that `position` does not fully cover.
     pub(crate) async fn lacking(
         &self,
         position: StoredPosition,
@@ -40,7 +40,7 @@ impl<R: StoreReader> LocalCounter<R> {
         .await
     }
 
-    /// What this counter holds of the epochs that `named` has, and of those with holes.
+    /// This counter's position, restricted to the epochs in `named` and the epochs with holes.
     pub(crate) async fn holding(&self, named: Requirement) -> Result<Holding, QueryError> {
         let (complete, own) = {
             let committed = self.reader.committed();
@@ -55,7 +55,7 @@ impl<R: StoreReader> LocalCounter<R> {
         Ok(Holding { complete, position })
     }
 
-    /// Reports the cold epochs, whose digest `coverage` has, as a query asked for them.
+    /// Expands the cold-epoch digest in `coverage` into the form that the query requested.
     pub(crate) async fn report_cold(
         &self,
         coverage: &mut Coverage,
@@ -82,9 +82,9 @@ impl<R: StoreReader> LocalCounter<R> {
         Ok(())
     }
 
-    /// Asks a peer what it holds. The answer leaves out the peer's cold epochs of which this
-    /// counter has everything. `timeout` applies to each request, in addition to its wait. Returns
-    /// `None` if the peer does not answer, and an error if it does but the comparison fails.
+    /// Requests a peer's position, omitting cold epochs that this counter fully covers. `timeout`
+    /// applies to each request, on top of the requirement's wait. Returns `None` if the peer does
+    /// not answer, and an error if the comparison fails after the first answer.
     pub(crate) async fn compare_with(
         &self,
         peer: &dyn Replica,

@@ -1,8 +1,8 @@
-//! The end of a replica whose partition has moved to other counters.
+//! Verifies that a replica of a moved partition can retire without losing batches.
 //!
-//! Invariant: a replica ends only when the others have everything that it has, and everything that
-//! was in its queue. Complete counters may lack some of that: a coordinator with earlier settings
-//! publishes to the queues that it knows.
+//! Invariant: a replica retires only when the successors have every batch in its store and queue.
+//! Even a complete successor may lack some, because a coordinator with outdated settings publishes
+//! only to the queues that it knows.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use headcount_model::CounterName;
 use headcount_rpc::{ColdEpochs, PAGE_EPOCHS_MAX, QueryError, ReadRequirement, Replica, Revision};
 use headcount_store::{StoreReader, StoredPosition};
 
-/// Timeout for a counter to get what it lacks. It compares itself with others every few seconds.
+/// Timeout for a successor to fetch missing batches. Anti-entropy runs every few seconds.
 const COVER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Compares a replica with its successors. Cheap to clone.
@@ -30,7 +30,7 @@ pub struct Handover<R> {
 /// Why a replica is still needed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum NotHandedOver {
-    /// It may not have applied everything that is in its queue.
+    /// The replica may have unapplied batches in its queue.
     #[error("its queue may have batches that it has not applied: {0}")]
     Behind(#[from] NoBarrier),
     /// The replica does not consume its queue, because its disk is full or a batch does not decode.
@@ -64,7 +64,7 @@ impl<R: StoreReader> Handover<R> {
         }
     }
 
-    /// Gives the successors this time.
+    /// Sets how long the successors get to catch up.
     #[cfg(test)]
     pub(crate) fn within(self, timeout: Duration) -> Self {
         Self { timeout, ..self }

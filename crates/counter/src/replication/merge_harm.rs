@@ -1,9 +1,9 @@
 //! Finds the data that merging a restored backup would delete or resurrect in a counter.
 //!
-//! Invariant: it only reads, and memory is bounded. A fork (diverged history) is detected from the
-//! positions, the sets of applied batches, regardless of content. Every comparison of content
-//! matches on all kinds of keys, without a wildcard. Readings before the greater of two horizons
-//! are compared as stubs.
+//! Invariant: comparisons are read-only and use bounded memory. A fork (diverged history) is
+//! detected from the positions, the sets of applied batches, regardless of content. Every
+//! comparison of content matches on all kinds of keys, without a wildcard. Readings before the
+//! greater of two horizons are compared as stubs.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -460,7 +460,7 @@ mod tests {
         let newer = counter(&[Epoch(1), Epoch(2)], &back);
         let erased = harm(&newer, &counter(&posted_to, &before)).await;
         assert_eq!(erased, "erase for good 3 items of \"back\"");
-        // One lacks a batch of the history, and the other has never run alone.
+        // The first counter lacks a batch of the history; the second never ran standalone.
         for epochs in [[RESTORED_EPOCH], [Epoch(1)]] {
             assert_eq!(harm(&old, &counter(&epochs, &after)).await, "");
         }

@@ -1,7 +1,6 @@
-//! A counter of this process as a peer: it sends a snapshot while the counter runs. Backups are
-//! sent in the same way.
+//! Streams snapshots and backups from a running counter in this process.
 //!
-//! Invariant: reading is at most a few frames ahead of the receiver, and ends with it.
+//! Invariant: the reader stays at most a few frames ahead, and stops when the receiver is dropped.
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -50,7 +49,7 @@ where
     Ok(frames.boxed())
 }
 
-/// Begins, reports whether that succeeded, and sends the frames as long as there is a receiver.
+/// Calls `begin`, reports the result, and sends frames until the receiver is dropped.
 fn send<I: Iterator<Item = Result<Vec<u8>, StoreError>>>(
     begin: impl FnOnce() -> Result<I, StoreError>,
     begun: oneshot::Sender<Result<(), QueryError>>,
@@ -191,7 +190,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_snapshot_comes_whole_and_is_read_only_as_it_is_taken() {
+    async fn a_snapshot_streams_completely_with_backpressure() {
         let (counter, read) = counter();
         let mut frames = counter.snapshot().await.expect("a snapshot");
         let first = frames.next().await.expect("a frame").expect("intact");

@@ -1,6 +1,6 @@
 //! Reads the keys and readings of a counter's snapshot in order, to compare them with another's.
 //!
-//! Invariant: it only moves forward, and holds one frame in memory.
+//! Invariant: the cursor only moves forward, and holds one frame in memory.
 
 use std::collections::VecDeque;
 

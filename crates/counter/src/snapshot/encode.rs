@@ -171,8 +171,8 @@ impl SnapshotEncoder {
 
     fn end(&mut self) -> Result<Vec<u8>, StoreError> {
         if self.items - self.readings != self.committed.keys() {
-            // Counts and keys that differ must not spread. Verifying this store shows where they
-            // differ.
+            // Do not replicate a store whose counts and keys disagree. Verifying the store locates
+            // the mismatch.
             return Err(StoreError::Poisoned);
         }
         let mut content = vec![KIND_END];

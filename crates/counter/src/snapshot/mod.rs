@@ -100,7 +100,7 @@ pub enum Part {
         /// The hashes of its items, at least one.
         hashes: Vec<ItemHash>,
     },
-    /// The end of a complete snapshot. The keys must not be used before.
+    /// The end of a complete snapshot. The keys must not be used until this part arrives.
     End,
 }
 
@@ -110,7 +110,7 @@ pub enum SnapshotError {
     /// The bytes do not start like a snapshot.
     #[error("not a snapshot")]
     NotASnapshot,
-    /// The snapshot is of a later release.
+    /// The snapshot was written by a later release.
     #[error("snapshot format version {0} is not supported by this release")]
     Version(u32),
     /// A frame does not match its checksum: it was changed, lost or reordered in transit.

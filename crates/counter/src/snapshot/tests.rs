@@ -1,6 +1,6 @@
 //! Tests of the snapshot format: round trips, damaged streams and faulty readers.
 //!
-//! Invariant: see the [module above](super).
+//! Invariant: only an intact snapshot decodes to its end.
 
 use std::collections::BTreeMap;
 
@@ -227,7 +227,7 @@ fn frames_lost_repeated_or_out_of_order_are_noticed() {
 }
 
 #[test]
-fn a_decoder_that_is_not_drained_or_failed_takes_nothing() {
+fn an_undrained_or_failed_decoder_rejects_input() {
     let items = Items::from([("large".to_owned(), (0..40_000).map(hash).collect())]);
     let bytes = encode(&items, &[]).concat();
     let mut decoder = SnapshotDecoder::default();
@@ -241,7 +241,7 @@ fn a_decoder_that_is_not_drained_or_failed_takes_nothing() {
 }
 
 #[test]
-fn what_is_no_snapshot_or_a_later_one_says_so() {
+fn wrong_magic_and_later_versions_have_distinct_errors() {
     assert_eq!(decode(b"<html>", 2), Err(SnapshotError::NotASnapshot));
     assert_eq!(decode(b"", 1), Err(SnapshotError::Truncated));
     let later = [b"HCSN".as_slice(), &9_u32.to_le_bytes()].concat();
@@ -249,7 +249,7 @@ fn what_is_no_snapshot_or_a_later_one_says_so() {
 }
 
 #[test]
-fn a_snapshot_that_cannot_be_read_never_ends() {
+fn an_unreadable_snapshot_has_no_end_frame() {
     let hashes = vec![hash(1), hash(2)];
     let items = Items::from([("a".to_owned(), hashes)]);
     let one = || {
@@ -275,7 +275,7 @@ fn a_snapshot_that_cannot_be_read_never_ends() {
 }
 
 #[test]
-fn sightings_raise_the_version_and_arrive_as_no_items() {
+fn sightings_raise_the_version_and_do_not_count_as_items() {
     let mut items = Items::from([("a".to_owned(), vec![hash(1), hash(2)])]);
     let plain = encode(&items, &[]).concat();
     items.insert("\x10a\x017IZ@".to_owned(), vec![hash(1)]);

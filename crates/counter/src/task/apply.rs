@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_accepted_as_lost_is_no_longer_a_hole() {
+    fn an_accepted_loss_is_no_longer_a_hole() {
         let mut store = store();
         apply(&mut store, &batch(1, 5, &vec![(0, 1)])).expect("applies");
         let losses = vec![(Epoch(1), 1, 4)];
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_taken_back_does_not_count_in_any_order_or_in_one_batch() {
+    fn deleted_items_do_not_count_in_any_order_or_in_one_batch() {
         let names = ["t0", "t1"].map(|name| TenantName::new(name).expect("valid"));
         let items = batch(1, 1, &vec![(0, 1), (0, 2), (1, 1)]);
         let voids = TenantItems {

@@ -105,7 +105,7 @@ async fn soon<T>(what: impl Future<Output = T>) -> T {
 }
 
 #[tokio::test]
-async fn a_query_that_waits_brings_the_commit() {
+async fn a_waiting_query_triggers_the_commit() {
     let (log, counter, _control) = start(FOR_EVER);
     for sequence in 1..=3 {
         let append = tokio::spawn({
@@ -124,7 +124,7 @@ async fn a_query_that_waits_brings_the_commit() {
 }
 
 #[tokio::test]
-async fn a_query_that_waits_for_something_else_brings_no_commit() {
+async fn an_unrelated_query_triggers_no_commit() {
     let (log, counter, _control) = start(FOR_EVER);
     let waiting = |sequence| {
         let counter = counter.clone();
@@ -151,7 +151,7 @@ async fn a_query_that_waits_for_something_else_brings_no_commit() {
 }
 
 #[tokio::test]
-async fn a_barrier_and_the_log_s_commit_delay_bring_the_commit() {
+async fn a_barrier_or_an_expired_delay_triggers_the_commit() {
     let (log, counter, _control) = start(FOR_EVER);
     let append = tokio::spawn({
         let (log, batch) = (log.clone(), batch(1, 1, &[1]));
@@ -168,7 +168,7 @@ async fn a_barrier_and_the_log_s_commit_delay_bring_the_commit() {
 }
 
 #[tokio::test]
-async fn what_waits_is_committed_before_the_counter_stops() {
+async fn pending_batches_are_committed_before_the_counter_stops() {
     let (log, counter, control) = start(FOR_EVER);
     let append = tokio::spawn({
         let (log, batch) = (log.clone(), batch(1, 1, &[1]));
@@ -290,7 +290,7 @@ impl Deliveries for FillingLog {
 }
 
 #[tokio::test]
-async fn a_delay_that_shrinks_applies_to_what_waits_already() {
+async fn a_shorter_delay_applies_to_batches_already_pending() {
     let store = MemoryStore::new(StoreShape {
         partitioning: Partitioning::SINGLE,
     });

@@ -209,7 +209,7 @@ mod tests {
 
     const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-    /// What a test sends.
+    /// A log that delivers what a test sends.
     struct Sent(mpsc::UnboundedReceiver<Delivered>);
 
     impl Deliveries for Sent {
@@ -321,7 +321,7 @@ mod tests {
     /// docs/testing/schedules.md, 22: a batch from before the barrier may still wait in the queue
     /// of the counter that ingests.
     #[tokio::test]
-    async fn a_snapshot_brings_no_barrier() {
+    async fn a_snapshot_does_not_mark_barriers_as_passed() {
         let (peer, own) = (World::start(), World::start());
         let barrier = BatchId {
             partition: Partition(0),

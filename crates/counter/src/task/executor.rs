@@ -343,7 +343,7 @@ mod tests {
         });
     }
 
-    /// Posts arrive alone, and all are committed on the thread.
+    /// Checks that sequential posts are all committed on the dedicated thread.
     async fn keeps_its_thread(commit_delay_max: Duration, counters: usize) {
         let setting = Setting::start(commit_delay_max, counters);
         for sequence in 1..=u64::from(2 * SMALL_TURNS) {
@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn behind_a_log_that_nobody_waits_for_the_counter_keeps_its_thread() {
+    fn a_counter_with_delayed_commits_stays_on_its_thread() {
         with_workers(2, keeps_its_thread(Duration::from_millis(1), 1));
     }
 

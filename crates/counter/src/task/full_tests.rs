@@ -1,6 +1,6 @@
 //! Tests of a counter with a full disk that has room again later.
 //!
-//! Invariant: see the [module above](super).
+//! Invariant: a delivery that finds no disk space is not acknowledged and leaves no trace.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -86,7 +86,7 @@ fn new(count: u64) -> Result<Option<NewItems>, AppendError> {
 }
 
 #[tokio::test]
-async fn alone_what_finds_no_room_is_refused_and_reads_go_on() {
+async fn a_full_standalone_counter_refuses_batches_and_serves_reads() {
     let (store, fullness) = store();
     let (log, deliveries) = local();
     let (task, counter) = CounterTask::new("c".into(), 1, store, deliveries);
@@ -173,7 +173,7 @@ impl Deliveries for Queue {
 }
 
 #[tokio::test]
-async fn behind_a_broker_what_finds_no_room_goes_back_and_comes_again() {
+async fn a_full_counter_returns_batches_to_the_broker_for_redelivery() {
     let (store, fullness) = store();
     let (sender, coming) = mpsc::unbounded_channel();
     let asked = Arc::new(Mutex::new(Vec::new()));

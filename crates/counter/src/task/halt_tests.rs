@@ -1,7 +1,6 @@
-//! Tests of a counter with an undecodable batch in its log: what it still does, and what it no
-//! longer does.
+//! Tests of a counter that halts at an undecodable batch.
 //!
-//! Invariant: see the [module above](super).
+//! Invariant: a halted counter stops consuming but still answers queries.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -141,7 +140,7 @@ pub(crate) async fn count(counter: &LocalCounter<MemoryReader>, sequence: u64) -
 }
 
 #[tokio::test]
-async fn a_counter_stands_at_what_it_cannot_read_and_answers() {
+async fn a_counter_halts_at_an_undecodable_batch_and_still_answers() {
     let script = script([batch(1), Err(undecodable()), batch(2)]);
     let (task, counter) = task(script.clone());
     let control = task.control();

@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_signature_for_the_last_loss_makes_complete() {
+    fn only_an_acceptance_of_the_latest_loss_completes_the_counter() {
         let last = LossId::new(OWN, 2);
         assert_eq!(
             heeded(naming("c1", last)),
@@ -116,10 +116,9 @@ mod tests {
         );
     }
 
-    /// It has been in the queue since before the upgrade, or comes from a coordinator that was not
-    /// upgraded.
+    /// Such an acceptance was queued before the upgrade, or comes from an older coordinator.
     #[test]
-    fn a_signature_of_the_first_version_makes_nobody_complete() {
+    fn a_version_1_acceptance_completes_no_counter() {
         assert_eq!(
             heeded(Completes::Unnamed),
             (AcceptanceEffect::Unnamed, false)

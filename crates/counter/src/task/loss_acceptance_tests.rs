@@ -1,6 +1,6 @@
 //! Tests of a counter that receives losses and loss acceptances in any order from its log.
 //!
-//! Invariant: see [`loss_acceptance`](super::loss_acceptance).
+//! Invariant: an acceptance completes a counter only if it names the counter's latest loss.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,7 +77,7 @@ impl Lost {
         self.deliver(Delivered::PossibleLoss { why });
     }
 
-    /// Its coverage, once all deliveries are committed.
+    /// The counter's coverage, once all deliveries are committed.
     async fn coverage(&mut self) -> Coverage {
         self.barriers += 1;
         let barrier = BatchId {
@@ -98,7 +98,7 @@ impl Lost {
         coverage
     }
 
-    /// The ID of its loss, as a plan would show it; `None` once it is complete.
+    /// The loss ID that a plan would show; `None` once the counter is complete.
     async fn loss(&mut self) -> Option<LossId> {
         let coverage = self.coverage().await;
         let is_complete = coverage.loss.is_none();
@@ -122,7 +122,7 @@ fn signature(sequence: u64, loss: LossId) -> Delivered {
 }
 
 #[tokio::test]
-async fn a_signature_for_the_loss_that_a_plan_showed_makes_complete() {
+async fn accepting_the_planned_loss_completes_the_counter() {
     let mut counter = Lost::start(1);
     counter.lose();
     let loss = counter.loss().await.expect("not complete");
@@ -131,7 +131,7 @@ async fn a_signature_for_the_loss_that_a_plan_showed_makes_complete() {
 }
 
 #[tokio::test]
-async fn another_loss_before_the_signature_leaves_it_not_complete() {
+async fn another_loss_before_the_acceptance_leaves_the_counter_incomplete() {
     let mut counter = Lost::start(1);
     counter.lose();
     let loss = counter.loss().await.expect("not complete");
@@ -144,9 +144,9 @@ async fn another_loss_before_the_signature_leaves_it_not_complete() {
     assert_eq!(counter.loss().await, None, "the acceptance of a new plan");
 }
 
-/// Its disk was lost after the plan, and its queue still has the old acceptance.
+/// The counter lost its disk after the plan, and the old acceptance is still queued.
 #[tokio::test]
-async fn another_life_is_not_complete_by_an_old_signature_in_its_queue() {
+async fn a_stale_acceptance_does_not_complete_a_restarted_counter() {
     let mut counter = Lost::start(1);
     counter.lose();
     let loss = counter.loss().await.expect("not complete");
@@ -161,7 +161,7 @@ async fn another_life_is_not_complete_by_an_old_signature_in_its_queue() {
 
 /// The order decides between a loss and an acceptance that share a commit.
 #[tokio::test]
-async fn a_loss_after_the_signature_is_not_covered_by_it() {
+async fn an_acceptance_does_not_cover_a_later_loss() {
     let mut counter = Lost::start(1);
     counter.lose();
     let loss = counter.loss().await.expect("not complete");

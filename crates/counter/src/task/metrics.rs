@@ -1,8 +1,7 @@
 //! Metric handles of a counter's task. They are looked up once, because a lookup by name costs more
 //! than counting an item.
 //!
-//! Invariant: they are created after the process's recorder is installed; otherwise nothing is
-//! recorded.
+//! Invariant: the handles are created after the recorder is installed, or nothing is recorded.
 
 use std::time::Duration;
 
@@ -12,7 +11,7 @@ use tokio::time::Instant;
 use super::pending::Pending;
 use headcount_telemetry::{self as telemetry, GaugeShare};
 
-/// The handles; see the module.
+/// The cached metric handles of one counter's task.
 pub(crate) struct Metrics {
     commit_seconds: Histogram,
     delivery_wait_seconds: Histogram,
@@ -42,7 +41,7 @@ impl Metrics {
         }
     }
 
-    /// Runs a commit. Returns also how long it took.
+    /// Runs and times a commit.
     pub(crate) fn commit<T>(&mut self, commit: impl FnOnce() -> T) -> (T, Duration) {
         let started = Instant::now();
         let committed = commit();
@@ -52,7 +51,7 @@ impl Metrics {
         (committed, ended - started)
     }
 
-    /// Forgets the last commit: what follows is no wait for the log.
+    /// Forgets the last commit's time, so that the pause is not measured as waiting for the log.
     pub(crate) fn interrupted(&mut self) {
         self.committed_at = None;
     }

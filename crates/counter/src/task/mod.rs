@@ -81,7 +81,7 @@ pub(super) enum Event {
     /// A check of the store is due.
     CheckDue,
     /// A control command.
-    Steered(Ordered),
+    Command(Ordered),
 }
 
 impl Event {
@@ -172,7 +172,7 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
         Ok(self.store.close()?)
     }
 
-    /// Waits for the next event. Dropping the future loses nothing.
+    /// Waits for the next event. Cancel-safe.
     pub(super) async fn next(&mut self) -> Event {
         let due = self.pending.due;
         let checks = self.checks.get_or_insert_with(|| {
@@ -188,7 +188,7 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
                 Event::CommitDue
             }
             _ = checks.tick() => Event::CheckDue,
-            Some(command) = self.commands.recv() => Event::Steered(command),
+            Some(command) = self.commands.recv() => Event::Command(command),
             () = self.progress.wanted(), if due.is_some() => Event::Wanted,
         }
     }
@@ -216,10 +216,10 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
             // A store that failed in the background must not look healthy.
             Event::CheckDue => {
                 self.store.check()?;
-                self.look_at_room().await?;
+                self.check_disk_space().await?;
                 Ok(true)
             }
-            Event::Steered(command) => {
+            Event::Command(command) => {
                 self.commit_pending().await?;
                 Ok(!self.carry_out(command)?)
             }
@@ -246,7 +246,7 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
             Delivered::HistoryComplete => self.store.set_complete(true),
             Delivered::Generation(kept) => pending.generation = Some(kept),
             Delivered::PossibleLoss { why } => {
-                tell_loss(&self.store, &why);
+                log_loss(&self.store, &why);
                 self.store.set_complete(false);
                 pending.losses += 1;
                 pending.doubt = Some(why);
@@ -288,7 +288,7 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
                     pending.forks += u64::from(fork);
                     self.recorded.push(batch.id());
                     if fork {
-                        tell_fork(batch.id().epoch);
+                        log_fork(batch.id().epoch);
                     }
                 }
             }
@@ -372,7 +372,7 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
 
 /// Logs why batches may have been lost. A store that never had anything cannot have lost anything.
 #[cold]
-fn tell_loss(store: &impl Store, why: &str) {
+fn log_loss(store: &impl Store, why: &str) {
     let reader = store.reader();
     let committed = reader.committed();
     if committed.complete() || !committed.position().is_empty() {
@@ -389,7 +389,7 @@ fn tell_loss(store: &impl Store, why: &str) {
 }
 
 #[cold]
-fn tell_fork(epoch: Epoch) {
+fn log_fork(epoch: Epoch) {
     tracing::error!(
         %epoch,
         "two coordinators share an epoch, as after a running machine was cloned; restart both \
@@ -423,7 +423,7 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
     }
 
     /// Polls whether the store is full, and pauses or resumes deliveries accordingly.
-    pub(super) async fn look_at_room(&mut self) -> Result<(), CounterError> {
+    pub(super) async fn check_disk_space(&mut self) -> Result<(), CounterError> {
         match (self.store.full(), self.progress.is_full()) {
             (Some(why), false) => {
                 // The pending deliveries find no space either, and are refused.

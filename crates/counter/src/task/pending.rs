@@ -1,6 +1,6 @@
 //! Deliveries that a counter has applied but not committed.
 //!
-//! Invariant: they are committed and acknowledged as a whole, or not at all.
+//! Invariant: pending deliveries are committed and acknowledged together, or not at all.
 
 use tokio::time::Instant;
 
@@ -40,8 +40,8 @@ pub(crate) struct Pending {
     pub forks: u64,
     /// The generation to record in the store with the commit.
     pub generation: Option<KeptGeneration>,
-    /// Whether the commit may cover any query: it accepts a loss, which may concern any batch, or
-    /// contains an event of the log about the store.
+    /// Whether the commit must wake all waiting queries: it contains a loss acceptance, which may
+    /// concern any batch, or a log event about the store.
     pub concerns_all: bool,
 }
 

@@ -1,6 +1,6 @@
-//! A reader for tests of what a read shows.
+//! A store reader for testing read isolation.
 //!
-//! Invariant: the store is never at rest.
+//! Invariant: a new commit precedes every read.
 
 use std::sync::Arc;
 

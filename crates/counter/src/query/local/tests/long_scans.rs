@@ -1,6 +1,6 @@
 //! Tests of scans that run until they are cancelled.
 //!
-//! Invariant: there is one test, because the turns of scans belong to the whole process.
+//! Invariant: this module has a single test, because the scan queue is global to the process.
 
 use std::sync::atomic::AtomicBool;
 
@@ -13,7 +13,7 @@ use headcount_rpc::{Scanned, UsageQuery};
 use headcount_store::usage::{Scan, UsageOf};
 use headcount_store::{Snapshot, StoreError, StoreStats, TenantCounts};
 
-/// A reader whose scans tell when they begin (`true`) and end. One for `new` is too large.
+/// A reader whose scans report their start (`true`) and end. A scan for `new` is too large.
 #[derive(Clone)]
 struct Endless(MemoryReader, UnboundedSender<bool>);
 

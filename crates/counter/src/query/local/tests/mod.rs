@@ -1,6 +1,6 @@
 //! Tests of a counter's query handle: what it answers, when, and which queries a commit wakes.
 //!
-//! Invariant: see the [module above](super).
+//! Invariant: an answer's value and coverage come from the same commit.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
@@ -134,7 +134,7 @@ async fn an_incomplete_counter_covers_nothing() {
 }
 
 #[tokio::test]
-async fn what_a_membership_shows_is_of_the_commit_that_it_covers() {
+async fn a_membership_answer_and_its_coverage_share_one_commit() {
     let (_log, counter) = start(true);
     let mut store = MemoryStore::new(StoreShape {
         partitioning: Partitioning::SINGLE,
@@ -145,7 +145,7 @@ async fn what_a_membership_shows_is_of_the_commit_that_it_covers() {
     let busy = Busy { store, reader };
     let counter = counter.reading(busy.clone());
     for counted in [true, false].repeat(3) {
-        // The answer is of the next commit. The item of the one after it must not show.
+        // The answer reflects the next commit, and must not include the following commit's item.
         let next = busy.reader.committed().items() + 1;
         let sequence = next + u64::from(!counted);
         let answer = contains(&counter, sequence, ReadRequirement::default()).await;
@@ -265,7 +265,7 @@ async fn a_commit_wakes_only_the_queries_that_it_concerns() {
 }
 
 #[tokio::test]
-async fn a_query_that_lacks_much_waits_for_one_thing_after_the_other() {
+async fn a_query_waits_for_one_missing_batch_at_a_time() {
     let (log, counter) = start(true);
     let mut holes = Waiting::start(&counter, required(3, LONG));
     // The query waits for the last sequence, then for those that are still missing.
@@ -292,7 +292,7 @@ async fn a_query_that_lacks_much_waits_for_one_thing_after_the_other() {
 }
 
 #[tokio::test]
-async fn what_comes_otherwise_than_by_its_batch_wakes_too() {
+async fn snapshots_and_loss_acceptances_wake_waiting_queries() {
     let (log, deliveries) = local();
     let store = MemoryStore::new(StoreShape {
         partitioning: Partitioning::SINGLE,
@@ -326,7 +326,7 @@ async fn what_comes_otherwise_than_by_its_batch_wakes_too() {
 }
 
 #[tokio::test]
-async fn as_many_wait_as_may_and_no_other_query_is_held_up() {
+async fn the_waiter_limit_does_not_block_other_queries() {
     let (log, counter) = start(true);
     log.append(batch(1)).await.expect("appended");
     let mut waiting: Vec<_> = (0..WAITING_MAX)

@@ -1,6 +1,6 @@
-//! Tests of counters that heal although several have lost something, or lose it again meanwhile.
+//! Tests of recovery when several counters lose batches, or lose more during catch-up.
 //!
-//! Invariant: see the [module above](super).
+//! Invariant: catch-up never blocks consumption.
 
 use super::*;
 use crate::{Handover, NotHandedOver};
@@ -12,7 +12,7 @@ fn deliver(world: &World, at: usize, epoch: u128, sequence: Sequence) {
 }
 
 #[tokio::test]
-async fn what_was_purged_is_fetched_even_if_nothing_follows() {
+async fn purged_batches_are_fetched_even_without_later_batches() {
     let world = World::new(&[true, true, true]);
     world.post(1, 1).await;
     world.wait(1, 1).await;
@@ -24,10 +24,10 @@ async fn what_was_purged_is_fetched_even_if_nothing_follows() {
     world.wait(1, 2).await;
 }
 
-/// docs/testing/schedules.md, 5: the newcomers need that the complete counter applies their
-/// barriers, while it lacks what they have.
+/// docs/testing/schedules.md, 5: the complete counter must apply the newcomers' barriers while it
+/// is still missing their batches.
 #[tokio::test]
-async fn counters_that_heal_at_once_consume_meanwhile() {
+async fn counters_keep_consuming_during_concurrent_catch_up() {
     let world = World::new(&[true, false, false]);
     deliver(&world, 0, 1, 2);
     deliver(&world, 1, 1, 1);
@@ -78,7 +78,7 @@ async fn a_batch_that_all_queues_lost_stops_nobody_and_can_be_accepted() {
 
 /// docs/testing/schedules.md, 9: the queue of each counter still has what the other one lacks.
 #[tokio::test]
-async fn two_that_miss_different_batches_heal_each_other() {
+async fn two_counters_missing_different_batches_repair_each_other() {
     let world = World::new(&[true, true]);
     for (epoch, sequence) in [(1, 2), (2, 1)] {
         deliver(&world, 0, epoch, sequence);
@@ -92,7 +92,7 @@ async fn two_that_miss_different_batches_heal_each_other() {
 
 /// The second of two coordinators with one epoch died before every queue had its batch.
 #[tokio::test]
-async fn the_other_content_of_a_sequence_reaches_every_counter() {
+async fn both_batches_of_a_fork_reach_every_counter() {
     let world = World::new(&[true, true, true]);
     world.post(1, 1).await;
     for at in 0..3 {
@@ -163,7 +163,7 @@ async fn a_round_compares_what_changed_since_a_round_that_missed_nothing() {
 
 /// A coordinator with earlier settings publishes only to the counter that leaves.
 #[tokio::test]
-async fn a_counter_leaves_only_when_the_others_have_what_it_has() {
+async fn a_counter_leaves_only_when_successors_have_all_its_batches() {
     let world = World::new(&[true, true]);
     let own = world.counters[0].clone();
     let passing = barriers(&own, &world.log, 200);
@@ -193,7 +193,7 @@ async fn a_counter_leaves_only_when_the_others_have_what_it_has() {
     assert_eq!(handover.verify(&successors).await, Ok(()));
 }
 
-/// Its peer applies every barrier later than a round asks for it.
+/// The peer applies each barrier only after the round has stopped waiting.
 #[tokio::test]
 async fn a_counter_becomes_complete_though_the_others_are_behind() {
     let world = World::new(&[true, false]);

@@ -51,7 +51,7 @@ impl Queue {
         self.changed.notify_one();
     }
 
-    /// Nothing is delivered while it is held.
+    /// Pauses or resumes deliveries.
     fn hold(&self, held: bool) {
         *self.held.lock() = held;
         self.changed.notify_one();
@@ -159,7 +159,7 @@ fn passes_by_where(passed_by: &Arc<AtomicBool>, asked: &Arc<AtomicU64>) -> NotRe
     })
 }
 
-/// Barriers that are given up soon.
+/// Barriers with a short timeout.
 fn barriers(
     own: &LocalCounter<MemoryReader>,
     log: &Fanout,
@@ -192,14 +192,14 @@ struct World {
     counters: Vec<LocalCounter<MemoryReader>>,
     /// Whether batches are appended that do not reach every counter.
     passed_by: Arc<AtomicBool>,
-    /// How often anti-entropy has asked for that.
+    /// How often anti-entropy has checked `passed_by`.
     asked: Arc<AtomicU64>,
     /// Whether all snapshots end before their keys, without an error.
     cut: Arc<AtomicBool>,
 }
 
 impl World {
-    /// Counters that are complete as given, with their anti-entropy.
+    /// Starts one counter with anti-entropy for each entry of `complete`.
     fn new(complete: &[bool]) -> Self {
         let queues: Vec<Queue> = complete.iter().map(|_| Queue::default()).collect();
         let log = Fanout(Arc::new(queues));
@@ -320,7 +320,7 @@ async fn a_snapshot_that_ends_early_is_not_ingested() {
 
 /// The counter would miss a batch that is appended without its queue.
 #[tokio::test]
-async fn a_newcomer_is_not_complete_before_everybody_reaches_it() {
+async fn a_new_counter_is_incomplete_until_all_coordinators_reach_it() {
     let world = World::new(&[true, true]);
     world.post(1, 1).await;
     world.wait(1, 1).await;
@@ -374,7 +374,7 @@ async fn without_a_complete_counter_nobody_becomes_complete() {
 
 /// The peer lost its disk after it had reported what it holds.
 #[tokio::test]
-async fn a_snapshot_without_what_its_peer_reported_is_not_ingested() {
+async fn a_snapshot_missing_reported_batches_is_not_ingested() {
     let log = Fanout(Arc::new(vec![Queue::default(), Queue::default()]));
     log.0[0].push(Delivered::Batches(vec![batch(1, 1)]));
     let (_, peer, _) = start_counter(0, true, log.0[0].clone());
