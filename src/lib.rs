@@ -1,7 +1,7 @@
 //! The program in parts: settings, commands, the composition of a node, and logs and metrics.
 //!
-//! Invariant: it exists for `main.rs` and for measurements. Whoever needs another part of Headcount
-//! names its crate.
+//! Invariant: this library serves only `main.rs` and benchmarks. Other code depends directly on the
+//! Headcount crate that it needs.
 
 pub mod cli;
 pub mod config;

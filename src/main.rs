@@ -1,7 +1,7 @@
 //! The program's entry point.
 //!
-//! Invariant: it only calls [`headcount::run`], which is not generic. What polls a future compiles
-//! it: here, half of the library would be compiled again.
+//! Invariant: `main` only calls [`headcount::run`], which is not generic. A future is compiled in
+//! the crate that polls it, so polling here would compile half of the library again.
 
 use std::process::ExitCode;
 

@@ -24,7 +24,7 @@ use crate::config::{CommonArgs, Reload, SecretArgs, ServeArgs, TlsArgs, has_cred
 use crate::node::{self, Listening, NodeError};
 use crate::telemetry::{self, LogLine};
 
-/// Whether this build is of the profile `dev`, as that of a plain `cargo run`.
+/// Whether this is a `dev` build, as from a plain `cargo run`.
 const IS_UNOPTIMIZED: bool = cfg!(debug_assertions);
 
 const UNOPTIMIZED: &str = "this program is unoptimized and many times slower; for real data and \
@@ -51,7 +51,7 @@ pub fn run(args: ArgsOs) -> ExitCode {
                     Err(error) => failed(format!("signals can't be received: {error}"), format, 1),
                 }
             });
-            // Otherwise a disk that hangs would keep a node that has given up waiting for it.
+            // Do not wait for blocking tasks: a hung disk would keep the process from exiting.
             runtime.shutdown_background();
             status
         }
@@ -59,11 +59,11 @@ pub fn run(args: ArgsOs) -> ExitCode {
     }
 }
 
-/// Has the system write no memory image when the process crashes: it would have secrets and names
-/// of tenants. An operator can allow it again for a process with `prlimit --core`.
+/// Disables core dumps, which would contain secrets and tenant names. An operator can enable them
+/// for a process with `prlimit --core`.
 fn forbid_core_dumps() {
     let mut limit = getrlimit(Resource::Core);
-    // No image fits into one byte. With 0, Linux would still pipe it to a collector.
+    // No dump fits into one byte. With 0, Linux would still pipe the dump to a collector.
     limit.current = Some(1);
     // If this fails, the limit of the system stays.
     let _ = setrlimit(Resource::Core, limit);
@@ -139,14 +139,14 @@ async fn bench(args: &cli::BenchArgs, format: ErrorFormat) -> ExitCode {
     let output = &mut std::io::stdout();
     let run = headcount_loadgen::run(&args.node.url, &args.key.key, &args.load, output);
     let ended = run.await;
-    // Beside the figures, which it qualifies. An error stays one line.
+    // Warn next to the results, but not after an error, which must stay one line.
     if IS_UNOPTIMIZED && ended.is_ok() {
         format.warning(UNOPTIMIZED);
     }
     done(ended, format)
 }
 
-/// Runs the whole service. With the boxes it is compiled once for `serve` and `demo`.
+/// Runs the whole service. Boxing lets `serve` and `demo` share one compiled copy.
 fn serve(
     args: ServeArgs,
     listening: Box<dyn FnOnce(Listening)>,
@@ -200,7 +200,7 @@ fn warn_if_unoptimized() {
     }
 }
 
-/// What reads the settings again that change while the node runs.
+/// Creates the reloader for the settings that can change at run time.
 fn reload(common: &CommonArgs, secret: &SecretArgs) -> Reload {
     let args = cli::with_command(std::env::args_os().collect());
     let secret = secret.cluster_secret_file.clone();

@@ -1,4 +1,4 @@
-//! The settings of who may use a service, and of how others know that it is the right one.
+//! Settings for API keys and TLS.
 //!
 //! Invariant: a certificate and its key are set together.
 
@@ -76,13 +76,13 @@ pub struct KeysPlaceArgs {
     /// The data directory of the service.
     #[command(flatten)]
     pub dir: DataDirArgs,
-    /// The file, if it is not there.
+    /// The keys file, if outside the data directory.
     #[command(flatten)]
     pub keys: KeysFileArgs,
 }
 
 impl KeysPlaceArgs {
-    /// The file.
+    /// The keys file to use.
     #[must_use]
     pub fn file(&self) -> KeyFile {
         self.keys.file_of(&self.dir)
@@ -90,7 +90,7 @@ impl KeysPlaceArgs {
 }
 
 impl KeysFileArgs {
-    /// The file of a service with a data directory.
+    /// The configured keys file, or else the default file in `dir`.
     #[must_use]
     pub fn file_of(&self, dir: &DataDirArgs) -> KeyFile {
         let named = self.keys_file.clone();

@@ -112,7 +112,7 @@ impl BrokerArgs {
         [self.amqp_url.concat(), self.amqp_url_file.content.clone()].concat()
     }
 
-    /// What the files have now. Addresses that are no file's do not change.
+    /// A source that rereads the URL and CA files on each use. URLs given directly never change.
     #[must_use]
     pub fn access(&self) -> AccessSource {
         let (urls, url_file) = (self.amqp_url.concat(), self.amqp_url_file.path.clone());

@@ -1,8 +1,7 @@
 //! The settings that divide a cluster: its counters, partitions and replicas.
 //!
-//! Invariant: all nodes with the same settings derive the same replicas, whether the counters come
-//! from the setting `counters`, from the file or from a coordinator. A setting that is set never
-//! changes.
+//! Invariant: nodes with the same settings derive the same replicas, whether the counter list comes
+//! from `counters`, the file or a coordinator. An explicit setting is never overridden.
 
 use clap::Args;
 use headcount_units::whole;
@@ -16,7 +15,7 @@ use headcount_model::{
 /// Maximum number of partitions. A coordinator has a few connections to the broker for each.
 const PARTITIONS_MAX: u64 = 256;
 
-/// Maximum number of replicas of a partition. The broker stores each item as often.
+/// Maximum number of replicas of a partition. The broker stores each item once per replica.
 const REPLICAS_MAX: u64 = 16;
 
 /// The number of replicas of a partition, unless it is set.
@@ -40,7 +39,7 @@ pub struct DivisionArgs {
     #[arg(long, env, value_name = "FILE", default_value = "",
           value_parser = values::from_file(counters_file))]
     counters_file: FromFile<CounterHistory>,
-    /// Into how many partitions.
+    /// The partition count.
     #[command(flatten)]
     count: PartitionsArgs,
     /// Number of counters that hold each partition, if there are several partitions. Fixed at the
@@ -76,7 +75,7 @@ impl PartitionsArgs {
 /// Parses a number of partitions.
 ///
 /// # Errors
-/// What the text must be.
+/// The text is not a number in the allowed range.
 pub fn partitions(text: &str) -> Result<Partitioning, String> {
     let count = whole(1..=PARTITIONS_MAX)(text)?;
     Partitioning::new(count).ok_or_else(|| "not a number of partitions".to_owned())
@@ -115,7 +114,7 @@ fn counters_file(path: &str) -> Result<CounterHistory, String> {
     })
 }
 
-/// Parses the text of that file, in which `#` begins a comment.
+/// Parses the counters file, in which `#` begins a comment.
 fn counters_in(text: &str) -> Option<CounterHistory> {
     let lines = text.trim_start_matches(BYTE_ORDER_MARK).lines();
     let lines = lines.filter_map(|line| line.split('#').next());
@@ -135,16 +134,16 @@ impl DivisionArgs {
         }
     }
 
-    /// The path of the file with the counters, if they are in one.
+    /// The path of the counters file, if configured.
     #[must_use]
     pub fn counters_file(&self) -> Option<&str> {
         Some(self.counters_file.path.as_str()).filter(|path| !path.is_empty())
     }
 
-    /// What that file has now.
+    /// Rereads the counters file.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// The file is unreadable or invalid.
     pub fn read_counters_file(&self) -> Result<CounterHistory, String> {
         counters_file(&self.counters_file.path)
     }
@@ -152,7 +151,7 @@ impl DivisionArgs {
     /// The same settings after further changes of the counters.
     ///
     /// # Errors
-    /// Why a cluster with these settings can't have that history.
+    /// `history` does not extend the current history, or is invalid with these settings.
     pub fn continued(&self, history: CounterHistory) -> Result<Self, String> {
         if !history.continues(self.counters()) {
             return Err(format!(
@@ -181,7 +180,7 @@ impl DivisionArgs {
         self.partitioning().only().is_none()
     }
 
-    /// These settings, with the defaults of those that are not set.
+    /// These settings, with defaults filled in.
     #[must_use]
     pub fn whole(&self) -> Division {
         Division {
@@ -204,7 +203,7 @@ impl DivisionArgs {
         self.has_counters() && self.counters_file().is_none()
     }
 
-    /// Whether it is set that the cluster has one partition.
+    /// Whether the partition count is explicitly set to one.
     #[must_use]
     pub fn is_undivided(&self) -> bool {
         self.count.partitions.is_some() && !self.are_several()
@@ -216,10 +215,10 @@ impl DivisionArgs {
         self.is_undivided() || self.are_several() && self.has_counters() && self.replicas.is_some()
     }
 
-    /// The same settings, with those of the `cluster` where none is set.
+    /// Fills in unset settings from `cluster`.
     ///
     /// # Errors
-    /// Which setting differs from that of the cluster, or does not fit it.
+    /// A setting conflicts with the cluster's.
     pub fn following(&self, cluster: &Division) -> Result<Self, String> {
         let count = u64::from(cluster.partitioning.count());
         if count > PARTITIONS_MAX || cluster.replicas as u64 > REPLICAS_MAX {
@@ -240,8 +239,7 @@ impl DivisionArgs {
         next.checked()
     }
 
-    /// The settings of a cluster that is restored from a backup: these, and
-    /// where none is set those that the backup has `kept`.
+    /// The settings for a restore. Unset settings are filled in from the backup's, `kept`.
     ///
     /// # Errors
     /// Which setting is missing, or does not fit.
@@ -268,10 +266,10 @@ impl DivisionArgs {
         next.checked()
     }
 
-    /// Checks that these are the settings of the `cluster`. Either may lack the last changes.
+    /// Checks that these settings match `cluster`. Either side may lack the latest counter changes.
     ///
     /// # Errors
-    /// What the cluster has.
+    /// The settings differ. The message gives the cluster's settings.
     pub fn agrees_with(&self, cluster: &Division) -> Result<(), String> {
         let (own, theirs) = (self.whole(), &cluster.counters);
         let agrees = (own.partitioning, own.replicas, own.placement)
@@ -321,7 +319,7 @@ impl DivisionArgs {
         }
     }
 
-    /// Checks what does not depend on the cluster that a node follows.
+    /// Runs the checks that need no settings learned from the cluster.
     pub(crate) fn check_own(&self) -> Result<(), InvalidSetting> {
         let invalid = |key, fault| Err(InvalidSetting { key, fault });
         if self.count.fixed().is_none() {
@@ -382,7 +380,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn settings_follow_a_cluster_unless_they_are_set() {
+    fn unset_settings_are_learned_from_the_cluster() {
         let args = DivisionArgs::of_flags;
         let all = "--partitions 8 --replicas 2 --placement neighbours --counters c1,c2,+c3";
         let cluster = args(all).whole();

@@ -5,7 +5,7 @@
 
 use tracing_subscriber::filter::{Directive, LevelFilter};
 
-/// Paths of modules that have since become crates. A path stands before its own prefixes.
+/// Paths of modules that have since become crates. Longer paths must precede their prefixes.
 const RENAMED: [(&str, &str); 11] = [
     ("headcount::counter::exchange", "headcount_rpc::messages"),
     ("headcount::log::amqp", "headcount_log_amqp"),
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn a_word_alone_is_a_level() {
+    fn bare_word_must_be_a_level() {
         for (text, level) in [
             ("warn", "warn"),
             ("DEBUG", "debug"),
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_level_for_all_the_default_stays() {
+    fn default_level_applies_unless_overridden() {
         for (text, parts) in [
             ("headcount=debug", &["headcount=debug", "info"][..]),
             (

@@ -83,13 +83,13 @@ pub struct ServeArgs {
     /// Settings of the store.
     #[command(flatten)]
     pub store: StoreArgs,
-    /// How it is divided.
+    /// The partition count.
     #[command(flatten)]
     pub division: PartitionsArgs,
     /// Settings of the public API.
     #[command(flatten)]
     pub api: ApiArgs,
-    /// The secret of its operators.
+    /// The secret that authenticates operator commands.
     #[command(flatten)]
     pub secret: SecretArgs,
 }
@@ -228,7 +228,7 @@ pub struct DataDirArgs {
 /// Settings of a node with a store.
 #[derive(Debug, Args)]
 pub struct StoreArgs {
-    /// Where it is.
+    /// The data directory.
     #[command(flatten)]
     pub dir: DataDirArgs,
     /// Memory budget for storage. Up to half buffers recent items; the rest holds filters and
@@ -300,7 +300,7 @@ pub struct ApiArgs {
     /// such as a proxy's public name; * allows any.
     #[arg(long, env, value_name = "NAME,…", default_value = "", value_parser = values::hosts)]
     pub hosts: List<String>,
-    /// Who may use it.
+    /// The API keys file.
     #[command(flatten)]
     pub keys: KeysFileArgs,
     /// Accept requests from other machines even though there are no API keys. Anyone who reaches

@@ -27,11 +27,11 @@ pub struct Reload {
     files: BTreeMap<&'static str, Option<Vec<u8>>>,
 }
 
-/// What a setting is after it was read again.
+/// The result of reloading one setting.
 #[derive(Debug, PartialEq, Eq)]
 enum Outcome {
     Same,
-    /// With what it is now, unless that is a secret.
+    /// Holds the new value, unless secret.
     Changed(String),
 }
 
@@ -108,7 +108,7 @@ impl Reload {
         } else {
             tracing::warn!(changed, "settings reloaded");
         }
-        // Only now, because the next level may hide that line.
+        // Change the filter last, because the new level may hide the line above.
         if let Some(next) = next {
             match (self.set_filter)(&next) {
                 Ok(()) => self.filter = next,
@@ -176,7 +176,7 @@ mod tests {
     use headcount_testkit::private::write_private;
 
     #[test]
-    fn what_is_valid_changes_and_the_rest_stays() {
+    fn reload_applies_valid_values_and_ignores_invalid_ones() {
         let dir = tempfile::tempdir().expect("a directory");
         let [config, file] = ["config.toml", "secret"].map(|name| dir.path().join(name));
         let write = |level: &str, secret: &str| {

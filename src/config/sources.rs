@@ -1,8 +1,8 @@
 //! The sources of settings: flags, environment variables, the settings file and defaults, in this
 //! order of precedence. The file is a layer of defaults, so that all values have the same parser.
 //!
-//! Invariant: the line of an invalid setting names the setting, the source of its value and what is
-//! allowed, and never shows a secret.
+//! Invariant: the error for an invalid setting names the setting, the source of the value and what
+//! is allowed, and never shows a secret.
 
 use std::collections::BTreeMap;
 use std::error::Error as _;
@@ -22,7 +22,7 @@ pub(crate) fn has_credentials(text: &str) -> bool {
     rest.is_some_and(|(_, rest)| rest.contains('@'))
 }
 
-/// A setting that does not fit another one.
+/// A setting that conflicts with another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct InvalidSetting {
     /// The setting.
@@ -47,7 +47,7 @@ pub struct Sources {
     variables: BTreeMap<String, String>,
     /// The settings file, if there is one.
     path: String,
-    /// Its values by setting, or what is wrong with it.
+    /// The file's values by setting name, or an error message.
     file: Result<BTreeMap<String, String>, String>,
 }
 
@@ -158,7 +158,7 @@ impl Sources {
             .get_default_values()
             .iter()
             .any(|value| !value.is_empty());
-        // A flag that needs no value must not take the next flag for one.
+        // A flag with an optional value must not consume the next flag.
         let needs_value = arg
             .get_num_args()
             .is_none_or(|count| count.min_values() > 0);
@@ -190,7 +190,7 @@ impl Sources {
         }
     }
 
-    /// The line for an invalid setting.
+    /// The error message for an invalid setting.
     #[must_use]
     pub fn line(&self, key: &str, fault: &str) -> String {
         let Some((source, value)) = self.find(key) else {
@@ -207,7 +207,7 @@ impl Sources {
         )
     }
 
-    /// The line for an error of clap, if it is about the value of an option.
+    /// The message for a clap error about an option's value; `None` for other errors.
     #[must_use]
     pub fn explain(&self, error: &clap::Error) -> Option<String> {
         let option = error.get(ContextKind::InvalidArg)?.to_string();

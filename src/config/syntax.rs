@@ -1,11 +1,11 @@
-//! The syntax of the settings file, and where it is violated.
+//! Parses the settings file, and locates syntax errors.
 //!
 //! Invariant: an error shows nothing of the file but the name of a known setting. Any other text
 //! may be a password.
 
 use toml::Table;
 
-/// Maximum number of lines above an error in which the beginning of its setting is looked for.
+/// How many lines above an error to search for the start of the setting.
 const SETTING_LINES_MAX: usize = 100;
 
 /// Parses TOML. The error has the line and, if it is one of `known`, the setting.
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_error_has_its_line_and_setting_and_nothing_else_of_the_file() {
+    fn errors_reveal_only_the_position_and_setting_name() {
         for (text, line, is_named) in [
             ("a = 1\r\nurl = amqp://u:hunter@h\r\n", 2, true),
             ("url: hunter", 1, true),

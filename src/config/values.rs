@@ -1,4 +1,4 @@
-//! Parsers of the values of settings. What a setting names a file for is read here too.
+//! Parsers for setting values, including the files that settings name.
 //!
 //! Invariant: an error completes "the value is wrong:" and shows nothing of a secret or of a file's
 //! content.
@@ -20,10 +20,11 @@ use headcount_log_amqp::QueueType;
 use headcount_model::{BYTE_ORDER_MARK, CounterHistory, CounterName};
 use headcount_net::SocketAddress;
 
-/// An option that is one value: empty, or what its parser returns. The derive of clap would take an
-/// `Option` for an argument that may be missing.
+/// An `Option` parsed from a single, possibly empty value. The alias keeps clap's derive from
+/// treating the field as an optional argument.
 pub(super) type Maybe<T> = Option<T>;
-/// A list that is one value. The derive of clap would take a `Vec` for an argument that repeats.
+/// A `Vec` parsed from a single value. The alias keeps clap's derive from treating the field as a
+/// repeated argument.
 pub(super) type List<T> = Vec<T>;
 
 /// Byte order marks of UTF-16.
@@ -32,16 +33,16 @@ const UTF_16_MARKS: [&[u8]; 2] = [b"\xff\xfe", b"\xfe\xff"];
 /// The permissions of users who are neither the owner of a file nor in its group.
 const OTHERS: u32 = 0o007;
 
-/// What a file has, and where it is, to read it again.
+/// A file's parsed content, with the path for reloading.
 #[derive(Debug, Clone, Default)]
 pub struct FromFile<T> {
     /// Empty if the setting names no file.
     pub path: String,
-    /// What the file had at the start.
+    /// The content at startup.
     pub content: T,
 }
 
-/// Keeps the path of what `parse` reads.
+/// Wraps a file parser so that the result includes the path.
 pub(super) fn from_file<T: 'static, E: 'static>(
     parse: impl Fn(&str) -> Result<T, E> + Clone + Send + Sync + 'static,
 ) -> impl Fn(&str) -> Result<FromFile<T>, E> + Clone + Send + Sync + 'static {
@@ -52,10 +53,10 @@ pub(super) fn from_file<T: 'static, E: 'static>(
     }
 }
 
-/// What a value is, or what is wrong with it.
+/// A parsed setting, or an error message.
 pub(crate) type Parsed<T> = Result<T, &'static str>;
 
-/// Accepts an empty text too, as no value.
+/// Wraps a parser so that empty text yields `None`.
 pub(super) fn optional<T, E>(
     parse: fn(&str) -> Result<T, E>,
 ) -> impl Fn(&str) -> Result<Option<T>, E> + Clone + Send + Sync + 'static
@@ -86,7 +87,7 @@ pub(super) fn path(text: &str) -> Parsed<PathBuf> {
 /// Parses the URL at which other nodes reach this one.
 pub(super) fn node_url(text: &str) -> Parsed<String> {
     const FORM: &str = "it must be a URL such as http://host:3001, or unix:/path of a socket";
-    // It is announced as it is, also to nodes of releases that need the scheme.
+    // The URL is announced verbatim, and earlier releases require the scheme.
     let NodeUrl { base, socket } = NodeUrl::parse_with_scheme(text).map_err(|_| FORM)?;
     if socket.is_some() {
         return Ok(text.to_owned());
@@ -113,7 +114,7 @@ pub(crate) fn counter(text: &str) -> Parsed<CounterName> {
         .ok_or("it must be a name such as c1: up to 64 letters, digits, - and _")
 }
 
-/// What `counters` must be.
+/// The error message for an invalid `counters` setting.
 pub(super) const COUNTERS: &str = "it must be distinct counter names of letters, digits, - and _, \
                                    separated by commas, such as c1,c2,c3";
 
@@ -221,8 +222,8 @@ pub(super) fn private_url_file<T: FromStr<Err: Display>>(path: &str) -> Result<V
     url_file(path)
 }
 
-/// Refuses a file with a secret that other users of the machine can read. Its group may: it is the
-/// operator who puts users into it.
+/// Refuses a secret file that is open to all users. Group access is allowed, because the operator
+/// controls the group's members.
 pub(crate) fn check_private(path: impl AsRef<Path>) -> Result<(), String> {
     let found = fs::metadata(&path).map_err(|error| error.to_string())?;
     match found.mode() & OTHERS {

@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn each_counter_is_told_of_the_worst_of_its_queues() {
+    fn each_counter_reports_its_worst_placed_queue() {
         let names = |prefix: &str| vec![format!("{prefix}.0"), format!("{prefix}.1")];
         let look = Look {
             nodes: vec![node("r@a", true), node("r@b", false)],

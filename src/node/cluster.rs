@@ -67,7 +67,7 @@ pub(super) fn announcement(
     }
 }
 
-/// Resolves once one of these reports a node that can't run together with this one.
+/// Resolves once any of `reports` names a node that is incompatible with this node.
 pub(super) async fn conflict(reports: Vec<oneshot::Receiver<String>>) -> NodeError {
     let mut reports: FuturesUnordered<_> = reports.into_iter().collect();
     while let Some(report) = reports.next().await {
@@ -78,8 +78,8 @@ pub(super) async fn conflict(reports: Vec<oneshot::Receiver<String>>) -> NodeErr
     std::future::pending().await
 }
 
-/// Connects to discovered counters over HTTP. Requests are signed with the cluster's secret. A
-/// counter of a release that signs nothing gets the secret itself, while such nodes may take part.
+/// Connects to discovered counters over HTTP, signing requests with the cluster's secret. A counter
+/// whose release predates signing is sent the secret itself, as long as such nodes are allowed.
 pub(super) fn connect(
     cluster: &ClusterArgs,
     supervisor: &Supervisor,

@@ -110,8 +110,8 @@ fn app(
         .with_loss_acceptance(secret))
 }
 
-/// How the cluster is divided. A coordinator that has its counters may have to bootstrap it on a
-/// broker that was replaced, so none of its settings may depend on the broker.
+/// Resolves the partition settings. A coordinator with a configured counter list may have to
+/// bootstrap the cluster on a replacement broker, so it must not need the broker for any setting.
 async fn division(
     config: &CoordinatorArgs,
     amqp: &AmqpOptions,

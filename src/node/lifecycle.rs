@@ -23,7 +23,8 @@ use headcount_net::SocketAddress;
 use headcount_runtime::supervisor::Supervisor;
 use headcount_store::disk::{DiskOptions, check_space_to_convert, is_converted_at_start};
 
-/// How long clients wait for a conversion before they get an answer. Probes wait a second.
+/// How long a store conversion may run before waiting clients are answered. Probes time out after
+/// one second.
 const QUIET_CONVERSION: Duration = Duration::from_millis(500);
 
 /// A node with signal handlers, metrics and a listen address, and nothing else yet.
@@ -33,7 +34,7 @@ pub(super) struct Lifecycle {
     pub(super) metrics: Box<dyn Fn() -> String + Send + Sync>,
     /// Listen address.
     pub(super) address: SocketAddress,
-    /// The certificate with which it serves there.
+    /// The HTTPS certificate, if any.
     pub(super) certificate: Option<Certificate>,
     pub(super) server: Server,
 }
@@ -51,7 +52,7 @@ impl Lifecycle {
     /// Opens what every node needs. Files are reserved for the number of its `stores`.
     ///
     /// # Errors
-    /// The operating system refuses it.
+    /// The operating system refuses a resource.
     pub(super) async fn open(
         config: &CommonArgs,
         access: AccessLimits,
@@ -81,7 +82,7 @@ impl Lifecycle {
 }
 
 impl Server {
-    /// Runs `open`, which opens the stores in `data_dir` and blocks. If it converts one, another
+    /// Runs the blocking `open` on the stores in `data_dir`. If a store needs conversion, another
     /// thread answers `/healthz` meanwhile. Otherwise early clients wait, and get no 503.
     pub(super) fn while_opening<T>(
         &self,
@@ -116,7 +117,7 @@ impl Server {
         })
     }
 
-    /// Waits for something without which nothing can be served; `None` if the node must stop first.
+    /// Awaits a prerequisite for serving; `None` if the node must stop first.
     pub(super) async fn before<T>(&mut self, needed: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             needed = needed => return Some(needed),
@@ -151,7 +152,7 @@ impl Server {
             supervisor.going_down();
         };
         serve(self.endpoints, routes, stopped.boxed()).await;
-        // It may have failed while the last requests were answered.
+        // A failure may have occurred during the drain.
         failure.or_else(|| failed.now_or_never())
     }
 }
@@ -184,7 +185,7 @@ async fn wait_for_signal(
 }
 
 /// Serves until `stopped` resolves, and logs how many connections were cut. Probes are answered
-/// until all requests are.
+/// until the drain ends.
 async fn serve(endpoints: Endpoints, routes: Routes, stopped: BoxFuture<'_, ()>) {
     let (answered, all_answered) = oneshot::channel::<()>();
     let probes = async {
@@ -224,7 +225,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_node_that_converts_its_store_is_alive_and_takes_nothing() {
+    async fn node_is_live_but_refuses_requests_during_store_conversion() {
         let Serve { config } = Serve::parse_from(["serve", "--listen", "127.0.0.1:0"]);
         let supervisor = Supervisor::default();
         let endpoints = open_endpoints(&config.common, config.api.access(), 1, &supervisor).await;

@@ -1,5 +1,4 @@
-//! The partitions of a service that runs alone: each has its own store, counter, log and
-//! coordinator.
+//! The partitions of `serve`: each has its own store, counter, log and coordinator.
 //!
 //! Invariant: a store is complete from its creation on, because it gets every batch.
 
@@ -38,7 +37,7 @@ pub(super) struct LocalPartition {
     pub reader: DiskReader,
 }
 
-/// How the service is divided: as it is set, else as its data directory is, else by the cores.
+/// The partition count from the settings, else from the data directory, else from the core count.
 pub(super) fn partitioning(config: &ServeArgs) -> Partitioning {
     let cores = || std::thread::available_parallelism().map_or(1, usize::from);
     let known = config
@@ -61,7 +60,7 @@ pub(super) fn start_all(
     }
     let mut stores = open_all(config, &dirs)?;
     if partitioning.only().is_none() {
-        // Before a store without an origin takes its place for its own.
+        // Check first: a store without an origin is about to get the partition of its directory.
         for (partition, store) in partitioning.all().zip(&stores) {
             check_items(store, partition, partitioning)?;
         }
@@ -83,7 +82,7 @@ fn open_all(config: &ServeArgs, dirs: &[PathBuf]) -> Result<Vec<DiskStore>, Node
     let (there, missing): (Vec<_>, Vec<_>) = (0..).zip(dirs).partition(|(_, dir)| is_data_dir(dir));
     let (mut stores, mut has_items) = (BTreeMap::<usize, _>::new(), false);
     for (number, dir) in there.into_iter().chain(missing) {
-        // All are created before the first post.
+        // All stores are created before the first post, so none may be missing once items exist.
         if has_items {
             refuse_missing(dir)?;
         }

@@ -12,9 +12,8 @@ use headcount_log_amqp::{self as amqp, AmqpOptions, Poison, QueueFault, SealOpti
 use headcount_model::CounterName;
 use headcount_store::Store;
 
-/// Deletes the queues of a counter that will not come back. Returns the number of batches in them;
-/// `None` if the broker never knew the counter.
-/// With the cluster's secret, it believes only announcements that are signed.
+/// Deletes the queues of a counter that will not come back. Returns the number of queued batches;
+/// `None` if the broker never knew the counter. With `secret`, only signed announcements count.
 ///
 /// # Errors
 /// The counter runs, a running node names it, or the broker refuses.
@@ -30,8 +29,8 @@ pub async fn remove_counter(
     Ok(amqp::remove_counter(options, name).await?)
 }
 
-/// Seals a cluster whose nodes all sign with `secret`. Returns the names of its nodes, and of those
-/// among them that have not heard of it yet.
+/// Seals a cluster whose nodes all sign with `secret`. Returns the names of all nodes, and of the
+/// nodes that have not seen the seal yet.
 ///
 /// # Errors
 /// A node does not sign, or the broker refuses.

@@ -1,8 +1,8 @@
 //! Divides the items of a stopped service among another number of partitions.
 //!
-//! Invariant: the old directory is only read. The new one gets its name after each of its stores
-//! was read again, and all of them together have exactly the old items. Every new store has the
-//! greatest horizon of the old ones, and only stubs before it.
+//! Invariant: the old directory is only read. The new directory is renamed into place only after a
+//! recount shows that its stores hold exactly the old items. Every new store has the greatest
+//! horizon of the old stores, and only stubs before that horizon.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -53,7 +53,7 @@ pub enum RepartitionError {
     /// A store can't be read or written.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The directory is not that of a whole service, or a store can't be opened.
+    /// The directory does not hold a complete service, or a store can't be opened.
     #[error(transparent)]
     Node(#[from] NodeError),
 }
@@ -91,8 +91,9 @@ pub(super) struct Source {
     pub dir: ReadOnlyDir,
 }
 
-/// Makes the data directory `to` with the items and API keys of a stopped service, in
-/// `partitioning`. Returns their number and checksum. `progress` gets the keys so far, and of all.
+/// Copies the items and API keys of a stopped service to the new data directory `to`, divided by
+/// `partitioning`. Returns the item count and checksum. `progress` gets the copied and total number
+/// of store keys.
 ///
 /// # Errors
 /// [`RepartitionError`].
@@ -137,7 +138,7 @@ pub fn repartition(
             .map_err(making(&to))?;
         Ok(found)
     });
-    // The first error says more than one of the removal.
+    // The original error is more useful than a cleanup error.
     made.inspect_err(|_| drop(fs::remove_dir_all(&unfinished)))
 }
 
@@ -181,7 +182,7 @@ fn divide(
     for dir in &dirs {
         let (mut store, _) = open_local(dir, memory_bytes / dirs.len())?;
         store.reader().keep_origin(&origin_after(&old, dir)?)?;
-        // A store without a position would pass for a new one.
+        // A store without a position would be mistaken for a new store.
         let (partition, epoch, sequence) = (Partition(0), new_epoch()?, 1);
         store.record(
             BatchId {
@@ -198,7 +199,7 @@ fn divide(
     let read = copy_items(sources, &mut stores, partitioning, progress)?;
     let (mut keys, mut checksum) = (0, 0_u64);
     for (number, (mut store, dir)) in stores.into_iter().zip(&dirs).enumerate() {
-        // A token names partitions by their numbers. All its items are there from the start.
+        // Old tokens name partitions by number, and stay valid: all their items are already here.
         let before = sources
             .get(number)
             .map(|source| source.reader.committed().position().whole());
@@ -223,7 +224,7 @@ fn divide(
     Ok(read)
 }
 
-/// The origin of the new store in `dir`: it is of the same service, and restored if all were.
+/// The origin of the new store in `dir`: the same service, and restored if all old stores were.
 fn origin_after(old: &[(Identity, Option<Origin>)], dir: &Path) -> Result<Origin, NodeError> {
     let origins = old.iter().map(|(_, origin)| origin.as_ref());
     let is_identified = origins.clone().flatten().any(is_identified);
@@ -298,7 +299,7 @@ fn copy_keys(from: &Path, to: &Path) -> io::Result<()> {
     }
 }
 
-/// Gives a directory its name, durably.
+/// Durably renames the finished directory.
 fn settle(unfinished: &Path, to: &Path) -> io::Result<()> {
     File::open(unfinished)?.sync_all()?;
     fs::rename(unfinished, to)?;

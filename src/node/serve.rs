@@ -100,8 +100,8 @@ pub async fn serve(
     end(&supervisor, failure)
 }
 
-/// Refuses a file as the data directory. The exit statuses are released: an unusable place of the
-/// API keys is a wrong setting, one of the store alone a failure.
+/// Refuses a file as the data directory. Released exit statuses must not change: the error is an
+/// invalid setting if the API keys are in that directory too, and otherwise a failure.
 fn check_data_dir(config: &ServeArgs) -> Result<(), NodeError> {
     let checked = refuse_file(&config.store.dir.data_dir, "--data-dir");
     match config.api.keys.keys_file {

@@ -68,7 +68,7 @@ pub(super) fn raise_files_limit() -> usize {
 /// Raises the limit on open files to the maximum that the system allows, and limits connections so
 /// that enough files remain for the store: without a free file, the store could not continue.
 fn limit_connections(limits: ServerLimits, stores: usize) -> Result<ServerLimits, NodeError> {
-    // Nodes without a store have connections to others instead.
+    // A node without a store uses this reserve for connections to other nodes.
     let files_reserved = FILES_OF_PROBES + FILES_MAX * stores.max(1);
     let files_max = raise_files_limit();
     let connections_max = limits
@@ -217,7 +217,7 @@ pub(super) fn stop_signal(
 struct Signals {
     stop: StopSignals,
     hangup: Signal,
-    /// Whether the process has a terminal. A terminal that is gone does not look like one.
+    /// Whether the process started with a terminal, which can't be detected after a hangup.
     has_terminal: bool,
 }
 
@@ -232,7 +232,7 @@ async fn hear_signals(
             signal = signals.stop.recv() => signal.name(),
             _ = signals.hangup.recv() => "SIGHUP",
         };
-        // The terminal of a process is gone if it gets the signal there.
+        // With a terminal, SIGHUP means that the terminal has closed.
         if name == "SIGHUP" && !signals.has_terminal {
             reload.run();
             continue;

@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_beside_the_log_looks_like_those_of_the_log() {
+    fn standalone_line_matches_the_log_format() {
         let line = LogLine::error("no \"x\"\nat all")
             .with("place", "here")
             .to_string();
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn auto_is_json_where_no_person_looks() {
+    fn auto_format_is_json_without_a_terminal() {
         let formats = [LogFormat::Auto, LogFormat::Text, LogFormat::Json];
         assert_eq!(
             formats.map(|format| format.is_json(true)),

@@ -1,4 +1,4 @@
-//! What a terminal is shown of text that users gave.
+//! Escapes user-supplied text for display on a terminal.
 //!
 //! Invariant: no character that sets the direction of text reaches a terminal, where it could
 //! reverse a count or a name. Files and pipes get the text as it is. Escapes are those of JSON, so
@@ -27,12 +27,12 @@ pub(crate) fn escaped(text: &str, is_escaped: impl Fn(char) -> bool) -> Cow<'_, 
     shown.collect()
 }
 
-/// The rest of Unicode's `Bidi_Control`: invisible letters, which move the digits beside them.
+/// Matches all of Unicode's `Bidi_Control`, including the marks that can reorder adjacent digits.
 fn is_directed(character: char) -> bool {
     turns_text(character) || matches!(character, '\u{61c}' | '\u{200e}' | '\u{200f}')
 }
 
-/// Lines as `stream` gets them. A terminal gets no control characters but newlines and tabs.
+/// Escapes control characters other than newlines and tabs, if `stream` is a terminal.
 pub(crate) fn shown_on<'t>(stream: &impl IsTerminal, text: &'t str) -> Cow<'t, str> {
     let is_obeyed = |character: char| {
         is_directed(character) || character.is_control() && !matches!(character, '\n' | '\t')
@@ -44,7 +44,7 @@ pub(crate) fn shown_on<'t>(stream: &impl IsTerminal, text: &'t str) -> Cow<'t, s
     }
 }
 
-/// Standard error for the log, which writes each line at once. Its colours stay.
+/// The log's standard error stream. Each write is a whole line, and colour codes are preserved.
 pub(super) struct LogStream {
     pub is_terminal: bool,
 }

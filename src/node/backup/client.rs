@@ -1,7 +1,7 @@
 //! Takes a backup: of one store, or of each partition from one of its complete replicas.
 //!
-//! Invariant: a backup is replaced only by one of the same partition of the same service, whose
-//! history contains its own. After a success, the partitions fit together.
+//! Invariant: a backup is replaced only by a backup of the same partition and service that contains
+//! the old backup's history. After a successful run, the partitions are mutually consistent.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -67,17 +67,17 @@ async fn receive(
 struct Run<'a> {
     url: &'a str,
     secret: Option<&'a ClusterSecret>,
-    /// The rate of all stores that are received at once, and their number.
+    /// The total rate limit, shared among the `at_once` concurrent downloads.
     bytes_per_s: usize,
     at_once: AtomicUsize,
-    /// Held during a recount, which takes the memory of a store.
+    /// Serializes recounts, because each needs as much memory as a store.
     recounting: tokio::sync::Mutex<()>,
-    /// Without partitions if the node is of an earlier release.
+    /// Lists no partitions if the node runs an earlier release.
     plan: BackupPlan,
     division: Option<Division>,
 }
 
-/// Where the backup of a store is requested, and what it is part of.
+/// Where to request a store's backup, and the service and partition that the store belongs to.
 struct Source<'a> {
     url: &'a str,
     counter: Option<CounterName>,
@@ -87,7 +87,7 @@ struct Source<'a> {
 /// The new backup of a partition.
 struct Received {
     cut: Cut,
-    /// The directory that it has yet to replace, if it is of another store than the one before.
+    /// The directory still to be replaced, if the previous backup came from another store.
     replaces: Option<PathBuf>,
 }
 
@@ -98,11 +98,11 @@ struct Failure {
     is_fork: bool,
 }
 
-/// Gets the number of bytes of each part that is received.
+/// A callback that gets the size of each received chunk, in bytes.
 type Progress<'a> = &'a dyn Fn(usize);
 
 impl<'a> Run<'a> {
-    /// Asks the node, and the counters that it names, what they have.
+    /// Fetches the backup plans of the node and of the counters that the node lists.
     async fn plan(
         url: &'a str,
         secret: Option<&'a ClusterSecret>,
@@ -154,7 +154,8 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// The store of `counter`, or one with all items. If the plan has none, the node says why.
+    /// Selects the store of `counter`, or a store with all items. If the plan lists no such store,
+    /// the node's response explains why.
     fn only(&'a self, counter: Option<&CounterName>) -> Result<Source<'a>, CopyError> {
         if counter.is_none() && self.plan.partitions > 1 {
             let why = "it has several partitions, and one file takes one: name a directory by \
@@ -187,7 +188,7 @@ impl<'a> Run<'a> {
         receive(source.url, self.secret, &request, bytes_per_s).await
     }
 
-    /// The number of reopenings of a service that has any, and more than one store.
+    /// The service's reopening count, if the service reports one and has several partitions.
     async fn reopenings(&self) -> Result<Option<u64>, ClientError> {
         if self.plan.reopenings.is_none() || self.plan.partitions < 2 {
             return Ok(None);
@@ -225,13 +226,13 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// Recounts a backup, while those of other partitions are received.
+    /// Recounts a backup while other partitions keep downloading.
     async fn finish(&self, dir: BackupDir) -> Result<BackupSummary, CopyError> {
         let _turn = self.recounting.lock().await;
         checking(|| dir.finish(DiskOptions::default())).await
     }
 
-    /// Backs up each partition that can be.
+    /// Backs up as many partitions as possible.
     async fn all(
         &self,
         set: &Path,
@@ -275,8 +276,8 @@ impl<'a> Run<'a> {
         Ok(cuts.into_iter().map(|cut| cut.summary).collect())
     }
 
-    /// Repeats partitions until they fit together. They are requested at once, so that the next
-    /// reopening hardly comes between them.
+    /// Backs up partitions again until all are consistent. The requests are concurrent, so that
+    /// another reopening is unlikely to fall between the snapshots.
     async fn mend(
         &self,
         mut cuts: Vec<Cut>,
@@ -335,7 +336,7 @@ impl<'a> Run<'a> {
             .collect()
     }
 
-    /// Tries the replicas of a partition, first the one whose files are there.
+    /// Tries each replica of a partition, starting with the source of the existing backup.
     async fn partition(
         &self,
         set: &Path,
@@ -387,7 +388,7 @@ impl<'a> Run<'a> {
         let source = self.source(replica)?;
         let (cut, replaces) = match self.store(&source, &dir, progress).await {
             Err(CopyError::Backup(BackupError::OtherStore { .. })) => {
-                // The files of two stores have the same names, and nothing else in common.
+                // Different stores use the same file names for different contents.
                 let next = set::next_dir(&dir);
                 let cut = self.store(&source, &next, progress).await?;
                 if let Err(error) = BackupDir::check_succeeds(&next, &dir) {
@@ -428,8 +429,8 @@ fn is_fork(outcome: &Result<Received, Failure>) -> bool {
     outcome.as_ref().is_err_and(|failure| failure.is_fork)
 }
 
-/// Puts the received backups in their places, and returns them if no partition has failed. After a
-/// fork in any partition none is replaced: the set would mix two histories.
+/// Moves the received backups into place, and returns their cuts if no partition failed. If any
+/// partition's history has forked, nothing is replaced: the set would mix two histories.
 fn settle(set: &Path, outcomes: Vec<Result<Received, Failure>>) -> Result<Vec<Cut>, CopyError> {
     let has_forked = outcomes.iter().any(is_fork);
     let (mut cuts, mut failures) = (Vec::new(), Vec::new());
@@ -505,7 +506,7 @@ pub async fn back_up_all(
 /// Does the same as [`back_up_all`], and returns the total.
 ///
 /// # Errors
-/// The same.
+/// See [`back_up_all`].
 pub async fn back_up(
     from: (&str, Option<&CounterName>),
     secret: Option<&ClusterSecret>,

@@ -1,15 +1,15 @@
-//! Whether the backups of partitions, which are made one after the other, fit together.
+//! Checks that the partitions' backups, taken at different moments, are mutually consistent.
 //!
-//! Invariant: in partitions that fit, each tenant is whole or erased. A mark in any partition
-//! erases its tenant after a restore, so only a reopening can tear one for good.
+//! Invariant: in a consistent backup, each tenant is complete or erased. An erasure mark in any
+//! partition erases the tenant after a restore, so only a reopening can leave a tenant partial.
 
 use headcount_store::disk::BackupSummary;
 
-/// How often partitions are repeated that lack an erasure. Under a stream of erasures they always
-/// do, and a restored service completes these.
+/// Maximum retries for partitions that lack an erasure. Under continuous erasures some partition
+/// always lags, and the restored service completes the erasures.
 const ERASURE_REPEATS_MAX: usize = 2;
 
-/// How often partitions are repeated that are from before a reopening.
+/// Maximum retries for partitions whose snapshots predate a reopening.
 pub(super) const REPEATS_MAX: usize = 20;
 
 /// The backup of one partition.
@@ -20,16 +20,17 @@ pub(super) struct Cut {
     pub reopenings: [Option<u64>; 2],
 }
 
-/// What follows after a pass over the partitions.
+/// The work that remains after a pass over the partitions.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Repeat {
-    /// The places of those to back up again; none if the backup is finished.
+    /// Indexes of the partitions to back up again; empty if the backup is finished.
     pub partitions: Vec<usize>,
-    /// Whether they must be, because a reopening lies between the cuts.
+    /// Whether a tenant was reopened between the snapshots, which makes the retry mandatory.
     pub is_torn: bool,
 }
 
-/// Decides after so many `repeats`. The service's number of `reopenings` was read after all cuts.
+/// Picks the partitions to back up again after `repeats` retries. `reopenings` is the service's
+/// count, read after all snapshots.
 pub(super) fn to_repeat(cuts: &[Cut], reopenings: Option<u64>, repeats: usize) -> Repeat {
     let numbers = || cuts.iter().flat_map(|cut| cut.reopenings);
     let is_torn = cuts.len() > 1 && numbers().min() != numbers().max();
@@ -71,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_that_lack_an_erasure_are_repeated_but_not_for_ever() {
+    fn retries_for_a_missing_erasure_are_bounded() {
         let cuts = [cut(1, [5, 5]), cut(2, [5, 5]), cut(2, [5, 5])];
         assert_eq!(to_repeat(&cuts, Some(5), 0), repeat(&[0], false));
         assert_eq!(to_repeat(&cuts[1..], Some(5), 0), repeat(&[], false));
@@ -80,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_reopening_between_the_cuts_tears_them() {
+    fn only_a_reopening_between_snapshots_makes_a_backup_torn() {
         let cuts = [cut(0, [5, 5]), cut(0, [5, 6]), cut(0, [6, 6])];
         assert_eq!(to_repeat(&cuts, Some(6), 9), repeat(&[0, 1], true));
         assert_eq!(to_repeat(&cuts, Some(7), 9), repeat(&[0, 1, 2], true));

@@ -1,4 +1,4 @@
-//! How a node serves backups, and what making and restoring one have in common.
+//! Serves backups from a node, and defines the types shared by backup and restore.
 //!
 //! Invariant: a backup replaces an earlier one, and a data directory gets a store, only once
 //! every checksum in it was verified.
@@ -32,8 +32,8 @@ use headcount_runtime::clock::now_ms;
 use headcount_store::StoreError;
 use headcount_store::disk::{BackupError, BackupSummary, DiskReader};
 
-/// The file of a backup directory with the name of the counter that was requested. All partitions
-/// of a service that runs alone have the same name in their stores.
+/// The file in a backup directory that records the requested counter's name. The stores can't
+/// supply that name, because all partitions of `serve` record the same one.
 pub(super) const COUNTER_FILE_NAME: &str = ".counter";
 
 /// What to do if a backup can't be restored.
@@ -45,16 +45,16 @@ const AFTER_DAMAGE: &str = "restore another copy. Without one, `headcount salvag
 pub struct Copied {
     /// Each store, in the order of their partitions.
     pub stores: Vec<BackupSummary>,
-    /// Their service, as far as it is known.
+    /// The stores' service, as far as known.
     pub service: Service,
-    /// How the cluster is divided for one of whose counters they were restored.
+    /// The cluster's partition settings, if the restore was for a counter.
     pub division: Option<Division>,
     /// What the operator should know.
     pub warnings: Vec<String>,
 }
 
 impl Copied {
-    /// All stores together. A tenant may be in each, so `tenants` are those of the store with most.
+    /// Sums all stores. A tenant may span stores, so `tenants` is the maximum instead of the sum.
     #[must_use]
     pub fn total(&self) -> BackupSummary {
         let each = |field: fn(&BackupSummary) -> u64| self.stores.iter().map(field);
@@ -103,7 +103,7 @@ pub enum CopyError {
     /// A file, a directory or a node is not what the command needs.
     #[error("{name}: {why}")]
     Input {
-        /// What it is called.
+        /// The name of the file, directory or node.
         name: String,
         /// What is wrong, and what to do.
         why: String,
@@ -114,7 +114,7 @@ pub enum CopyError {
     /// These partitions are not backed up; others may be.
     #[error("these partitions keep their last backup:\n{}", .0.join("\n"))]
     Partly(Vec<String>),
-    /// A data directory is not that of a whole, stopped service.
+    /// The data directory does not hold a complete, stopped service.
     #[error(transparent)]
     Source(#[from] RepartitionError),
     /// A directory can't be used.
@@ -135,9 +135,8 @@ pub(super) fn unusable(name: impl ToString, why: impl ToString) -> CopyError {
     }
 }
 
-/// The secret for backups of the store in `data_dir`: that of the cluster, or else one for
-/// operators on this machine, in a file in the data directory. On a full disk, `lender` has the
-/// space for it.
+/// The secret that authorizes backups: the cluster's secret, or else a secret written to `data_dir`
+/// for local operators. On a full disk, `lender` provides the space for that file.
 fn backup_secret(
     cluster: Option<ClusterSecret>,
     data_dir: &Path,
@@ -154,7 +153,7 @@ fn backup_secret(
     let path = std::path::absolute(data_dir.join(SECRET_FILE_NAME));
     let path = path.map_err(|error| system("the data directory", &error))?;
     let write = move || -> io::Result<PathBuf> {
-        // Another operator may be reading it.
+        // Leave an identical file alone: another operator may be reading it.
         if std::fs::read(&path).is_ok_and(|present| present == text.as_bytes()) {
             return Ok(path.clone());
         }
@@ -172,7 +171,7 @@ fn backup_secret(
     Ok(BackupSecret::OfFile(secret, Box::new(write)))
 }
 
-/// What serves backups of the stores in `data_dir` to operators.
+/// Sets up the serving of backups of the stores in `data_dir`.
 pub(super) fn serve_backups(
     stores: impl Into<BackupStores>,
     cluster: Option<ClusterSecret>,
@@ -183,7 +182,7 @@ pub(super) fn serve_backups(
     Ok(Backups::of_stores(stores, secret).with_last(LastBackupFile::open(data_dir)))
 }
 
-/// What a node with the stores of these counters has to back up.
+/// Builds a node's backup plan from each store's counter name and origin.
 pub(super) fn plan_of(stores: &[(String, Origin)], division: Option<&Division>) -> BackupPlan {
     let planned = |(counter, origin): &(String, Origin)| PlannedStore {
         counter: counter.clone(),

@@ -120,7 +120,7 @@ impl FoundBackup {
     }
 }
 
-/// A backup without an origin is taken for the partition that its path names.
+/// The partition in the backup's origin or, without an origin, the partition named by `path`.
 fn partition_of(backup: &StoredBackup, path: &Path) -> PartitionOf {
     let origin = backup.label().origin;
     origin.map_or(place_of(path), |origin| {

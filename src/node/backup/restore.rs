@@ -1,7 +1,7 @@
-//! Makes the data directory of a node from a backup, or from that of a stopped `serve`.
+//! Creates a node's data directory from a backup, or from the directory of a stopped `serve`.
 //!
-//! Invariant: what is known not to fit is refused before anything is written, and a failure removes
-//! the stores that were made.
+//! Invariant: known mismatches are refused before anything is written, and a failure removes the
+//! newly created stores.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -34,7 +34,7 @@ use headcount_store::disk::{
 };
 use headcount_store::{StoreError, StoreReader, origin};
 
-/// Bytes of a backup in one file that are read at once.
+/// Read size for a single-file backup, in bytes.
 const INPUT_BYTES: usize = 256 * 1024;
 
 const UNIDENTIFIED: &str = "this is of an earlier release, and does not name its service: check \
@@ -44,12 +44,12 @@ pub(super) const TORN: &str = "the last backup did not end, and a tenant was reo
 const IS_USED: &str = "is a data directory already; name an empty one. Keep this one: it may have \
                        acknowledged items that the backup lacks";
 
-/// The counter for which a directory is made, and the settings of its cluster that are set.
+/// The counter to restore for, and the explicitly configured partition settings.
 type ForCounter<'a> = Option<(&'a CounterName, &'a DivisionArgs)>;
 
 type Chunks<'a> = Box<dyn Iterator<Item = Result<Vec<u8>, CopyError>> + 'a>;
 
-/// Where the items of a store are.
+/// The source of a store's items.
 enum Content<'a> {
     Dir(PathBuf),
     /// The name of a file or a pipe, and its content.
@@ -122,7 +122,8 @@ fn restore_one(
     restore_all(Path::new("the backup"), vec![Ok(input)], to, counter)
 }
 
-/// `inputs` has each partition. Those that the node does not hold need not be usable.
+/// Restores from one input per partition. Errors in partitions that the node does not hold are
+/// ignored.
 fn restore_all(
     from: &Path,
     inputs: Vec<Result<Input<'_>, CopyError>>,
@@ -168,7 +169,7 @@ fn restore_all(
     for (input, counter, at) in stores {
         made.watch(&pieces[at].path);
         copied.stores.push(make(input, &pieces[at], to.memory_mb)?);
-        // From now on, no other node takes it.
+        // Claim the store, so that no other node can use it.
         let owner = ExpectedOwner {
             cluster: None,
             counter,
@@ -192,8 +193,8 @@ fn restore_all(
     Ok(copied)
 }
 
-/// Directories that were missing or empty, and are so again when this is dropped: what a failure
-/// left would hinder the next attempt.
+/// A guard that resets directories to missing or empty on drop, so that a failed restore does not
+/// block the next attempt.
 #[derive(Default)]
 struct Made(Vec<(PathBuf, bool)>);
 
@@ -230,7 +231,7 @@ impl Drop for Made {
     }
 }
 
-/// The other partitions, if `dir` is that of one.
+/// The sibling partitions, if `dir` is a partition's directory.
 fn beside(dir: &Path) -> Result<Vec<Piece>, CopyError> {
     let Some((whole, count)) = whole_of(dir) else {
         return Ok(Vec::new());
@@ -288,7 +289,7 @@ fn targets(
     Ok(targets)
 }
 
-/// The origin of the store in `dir`. Of an old backup, only the name of its counter tells.
+/// The origin for the store in `dir`. In an old backup, the counter's name is the only clue.
 fn origin_of(
     label: &BackupLabel,
     dir: &Path,
@@ -310,7 +311,7 @@ fn origin_of(
         let (number, part) = (rest.split('-').next().unwrap_or(rest), place_of(dir));
         let advice = format!("its backup belongs in a directory p{number}ofN, beside the others");
         if part == WHOLE && node != LOCAL_COUNTER {
-            // A counter with all items may be called so, too.
+            // An unpartitioned counter could have such a name too, so only warn.
             warnings.push(format!(
                 "{name} is the name of a replica of one of several partitions. If it is one, do \
                  not start a service with this directory: {advice}"
@@ -331,9 +332,9 @@ fn origin_of(
     ))
 }
 
-/// The epoch for the history of a store that has none. Each restore from it gets the same, so that
-/// its replicas need no snapshots of each other. All `keys` count: an event of a known id makes
-/// another history, with as many items.
+/// Derives an epoch for a store that has none. Every restore of the store gets the same epoch, so
+/// the replicas need not exchange snapshots. The hash covers the number of `keys`, not of items,
+/// because an event for a known id changes the history without adding an item.
 fn epoch_of(store: &str, keys: u64) -> Epoch {
     let hash = ItemHash::of_id(&format!("{store} {keys}")).0;
     Epoch(
@@ -390,7 +391,7 @@ fn blame_backup(backup: &Path, error: BackupError) -> CopyError {
     CopyError::Damaged(error)
 }
 
-/// Makes a store from that of a stopped service.
+/// Copies a store of a stopped service.
 fn copy(
     from: &Source,
     label: BackupLabel,
@@ -424,7 +425,7 @@ fn copy(
     })
 }
 
-/// Recounts a store, and checks that its items are those of its place.
+/// Recounts a store, and checks that the items belong to the partition that `dir` names.
 fn recount(dir: &Path, memory_bytes: usize) -> Result<Recount, CopyError> {
     let why = match verify(dir, memory_bytes)? {
         Ok(found) if found.is_right() => return Ok(found),
@@ -436,8 +437,8 @@ fn recount(dir: &Path, memory_bytes: usize) -> Result<Recount, CopyError> {
     Err(unusable(dir.display(), why))
 }
 
-/// What tells the states of a stopped store apart, together with the number of its keys. Once that
-/// can fall, only the keys themselves do.
+/// A name that, with the key count, identifies a stopped store's state. Once keys have been taken
+/// back, the count can fall, so the name must depend on the keys themselves.
 fn name_of(source: &Source) -> Result<String, StoreError> {
     let cluster = source.dir.identity().cluster;
     if !source.reader.has_taken_back() {
@@ -497,7 +498,7 @@ fn of_dir(dir: &Path) -> Result<Option<Input<'static>>, CopyError> {
     }))
 }
 
-/// The backup that `input` has. It is checked while it is read, so that errors have its `name`.
+/// Reads a backup from a stream, validating along the way so that errors can cite `name`.
 fn of_stream<'a>(mut input: impl Read + 'a, name: String) -> Result<Input<'a>, CopyError> {
     let mut read = move |name: &str| {
         let mut chunk = Vec::with_capacity(INPUT_BYTES);
@@ -544,7 +545,7 @@ fn of_stream<'a>(mut input: impl Read + 'a, name: String) -> Result<Input<'a>, C
     })
 }
 
-/// What a file that begins with `head` is instead of a backup, and what to do.
+/// Explains why a file that begins with `head` is not a backup, with a remedy; `None` for a backup.
 fn why_no_backup(head: &[u8]) -> Option<&'static str> {
     Some(match head {
         [b'H', b'C', b'B', b'K', ..] => return None,

@@ -1,8 +1,8 @@
 //! The directory with a backup of a whole service: a backup directory for each partition, called
 //! `p3of8`, and the cluster's `.division`.
 //!
-//! Invariant: a partition that had a whole backup always has one. That of another replica is
-//! received in `p3of8.next`, which counts only while `p3of8` is missing.
+//! Invariant: a partition that had a complete backup always has one. A backup from another replica
+//! is downloaded to `p3of8.next`, which is read only while `p3of8` is missing.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
@@ -19,7 +19,7 @@ use headcount_store::{LOCK_FILE, StoreError, make_dir};
 /// The file that a backup of all partitions locks.
 const LOCK: &str = ".lock";
 
-/// An empty file, while partitions have to be repeated because of a reopening.
+/// An empty marker file that exists while a reopening leaves the partitions inconsistent.
 const TORN: &str = ".torn";
 
 /// Where the backup of another replica is received.
@@ -37,7 +37,7 @@ pub(crate) fn dir_to_read(set: &Path, (partition, of): PartitionOf) -> PathBuf {
     }
 }
 
-/// The same, after what an interrupted [`replace`] left is put in order.
+/// Like [`dir_to_read`], but first cleans up after an interrupted [`replace`].
 pub(crate) fn dir_to_write(set: &Path, part: PartitionOf) -> io::Result<PathBuf> {
     let (dir, found) = (set.join(place(part.0, part.1)), dir_to_read(set, part));
     if found != dir {
@@ -49,7 +49,7 @@ pub(crate) fn dir_to_write(set: &Path, part: PartitionOf) -> io::Result<PathBuf>
     Ok(dir)
 }
 
-/// Puts the whole backup in the [`next_dir`] in the place of `dir`.
+/// Replaces `dir` with the complete backup in its [`next_dir`].
 pub(crate) fn replace(set: &Path, dir: &Path) -> io::Result<()> {
     let replaced = dir.with_extension("replaced");
     fs::rename(dir, &replaced)?;
@@ -75,7 +75,7 @@ pub(crate) fn is_torn(set: &Path) -> bool {
     set.join(TORN).exists()
 }
 
-/// Records that, or that they are not.
+/// Creates or removes the marker that [`is_torn`] checks.
 pub(crate) fn set_torn(set: &Path, is_now: bool) -> io::Result<()> {
     match (is_torn(set), is_now) {
         (false, true) => drop(File::create(set.join(TORN))?),
@@ -85,7 +85,7 @@ pub(crate) fn set_torn(set: &Path, is_now: bool) -> io::Result<()> {
     File::open(set)?.sync_all()
 }
 
-/// The number of partitions that the directories in `set` are called after.
+/// The partition count, according to the directory names in `set`.
 pub(crate) fn partitioning(set: &Path) -> Result<Option<Partitioning>, CopyError> {
     let counts = named_dirs(set).filter_map(|dir| Some(part_of(&dir)?.1.count()));
     match *Vec::from_iter(BTreeSet::from_iter(counts)) {
@@ -103,8 +103,8 @@ pub(crate) fn is_set(dir: &Path) -> bool {
     dir.join(LOCK).exists() && !is_used(dir) && matches!(partitioning(dir), Ok(Some(_)))
 }
 
-/// Keeps backups out of a directory, of all partitions or of one store, while the result lives. A
-/// backup on a medium without locks is read nevertheless.
+/// Locks a backup set or a single store's backup against writers until the result is dropped. A
+/// backup on a file system without locks is read anyway.
 pub(crate) fn hold(dir: &Path) -> Result<Vec<File>, CopyError> {
     let locks = [LOCK, LOCK_FILE].map(|name| File::open(dir.join(name)));
     let locks = Vec::from_iter(locks.into_iter().flatten());
@@ -119,7 +119,7 @@ pub(crate) fn hold(dir: &Path) -> Result<Vec<File>, CopyError> {
     }
 }
 
-/// Makes or opens the directory for a backup. No other one runs there while the result lives.
+/// Creates or opens a backup set, and locks out other backups until the result is dropped.
 pub(crate) fn open(set: &Path, of: Partitioning) -> Result<File, CopyError> {
     let failed = |error| unusable(set.display(), error);
     make_dir(set).map_err(failed)?;

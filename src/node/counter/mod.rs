@@ -113,15 +113,15 @@ async fn run(
     }
 }
 
-/// How the cluster is divided, by the settings and the data directory. `None` if the counter has no
-/// data, or only restored partitions, and learns it from the cluster.
+/// The partition settings from the configuration and the data directory. `None` if the counter has
+/// no data, or only restored partitions, and must learn the settings from the cluster.
 fn known(config: &CounterArgs) -> Result<Option<DivisionArgs>, NodeError> {
     let (own, data_dir) = (&config.division, &config.store.dir.data_dir);
     if own.is_sufficient() {
         return Ok(Some(own.clone()));
     }
     let is_restored = part_dirs(data_dir).iter().any(|dir| is_restored(dir));
-    // A counter that adopts begins another cluster, and starts before its other nodes.
+    // An adopting counter founds a new cluster, and starts before the other nodes.
     let kept = match (config.adopt, partitioning_of(data_dir)) {
         (false, None) => return Ok(None),
         _ if is_restored && !(config.adopt && own.has_counters()) => {
@@ -171,8 +171,8 @@ fn stores_to_come(config: &CounterArgs, division: &DivisionArgs) -> Result<usize
     })
 }
 
-/// Starts the replicas. A counter without any runs only if a change of the counters can give it
-/// some.
+/// Starts the replicas. A counter without replicas runs only if a later change of the counter list
+/// could assign it some.
 fn start(
     replicas: &mut Replicas<'_>,
     config: &CounterArgs,

@@ -1,7 +1,7 @@
-//! A counter of this node: its replica of one partition, or of everything.
+//! One replica on a counter node, holding one partition or all items.
 //!
-//! Invariant: it acknowledges to the broker only what its store has committed, and stops when its
-//! store fails.
+//! Invariant: a replica acknowledges to the broker only what the store has committed, and stops
+//! when the store fails.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ use headcount_store::data_dir::ExpectedOwner;
 use headcount_store::disk::{DiskReader, DiskStore};
 use headcount_store::{Store, StoreReader};
 
-/// What the replicas of a node have in common.
+/// The context shared by a node's replicas.
 pub(crate) struct Surroundings {
     /// The log of the whole cluster.
     pub amqp: AmqpOptions,
@@ -38,7 +38,7 @@ pub(crate) struct Surroundings {
     pub connect: Connect,
 }
 
-/// A counter that runs.
+/// A running replica.
 pub(crate) struct Replica {
     pub counter: Arc<dyn Peer>,
     /// Resolves if a discovered node can't run together with this one.
@@ -47,9 +47,9 @@ pub(crate) struct Replica {
     /// Checks whether others have everything that this counter has.
     pub handover: Handover<DiskReader>,
     pub dir: PathBuf,
-    /// Its store.
+    /// Reads the replica's store.
     pub reader: DiskReader,
-    /// What its store is part of.
+    /// The service and partition that the store belongs to.
     pub origin: watch::Receiver<Origin>,
     control: CounterControl,
     task: RunningCounter,
@@ -57,7 +57,7 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
-    /// Starts the counter of a replica. `arrivals` judges it if it is restored.
+    /// Starts a replica's counter. `arrivals` decides whether to admit a restored store.
     pub(crate) fn start(
         config: &CounterArgs,
         own: &OwnReplica<'_>,
@@ -128,20 +128,20 @@ impl Replica {
         self.task.end().await
     }
 
-    /// The same while the process goes on.
+    /// Like [`Self::stop`], but the node keeps running.
     pub(crate) async fn stop_alone(self) -> Result<(), CounterError> {
         self.task.may_end();
         self.stop().await
     }
 }
 
-/// Whether `adopt` applies to a replica. Not to one that came with a change after the start.
+/// Whether `adopt` applies to a replica. A replica added after startup adopts only if restored.
 pub(crate) fn adopts(config: &CounterArgs, own: &OwnReplica<'_>) -> bool {
     let is_first = || own.since <= config.division.counters().changes().len();
     config.adopt && (is_first() || is_restored(&own.dir))
 }
 
-/// Opens the store of a replica. `stores` have the memory together.
+/// Opens a replica's store. The memory budget is divided by `stores`.
 pub(crate) fn open_own_store(
     config: &CounterArgs,
     own: &OwnReplica<'_>,
@@ -157,7 +157,7 @@ pub(crate) fn open_own_store(
             ),
         });
     }
-    // Of several partitions, this counter may have the history of some.
+    // The counter may have history for only some of its partitions.
     let has_history = !own.part.is_one_of_several() || is_data_dir(&own.dir);
     let owner = ExpectedOwner {
         cluster: None,

@@ -34,12 +34,12 @@ const RETRY_PAUSE: Duration = Duration::from_secs(10);
 pub(crate) struct Replicas<'c> {
     config: &'c CounterArgs,
     surroundings: Surroundings,
-    /// The partitions by the present settings.
+    /// The partitions under the current settings.
     parts: watch::Sender<Parts>,
     present: Vec<Replica>,
     arrivals: Arc<Arrivals>,
     former: Retirements<Replica>,
-    /// The number of stores among which the memory was shared last.
+    /// The number of stores when the memory budget was last divided.
     sharing: usize,
     conflicts: FuturesUnordered<oneshot::Receiver<String>>,
     pub served: ServedCounters,
@@ -70,8 +70,8 @@ impl<'c> Replicas<'c> {
         }
     }
 
-    /// Starts a counter for each partition that this node holds, and for those that have moved to
-    /// others until these have everything. Returns whether it has any.
+    /// Starts a replica for each partition that this node holds, or is still handing over. Returns
+    /// whether the node has any replicas.
     pub(crate) fn start(&mut self, division: &DivisionArgs) -> Result<bool, NodeError> {
         let config = self.config;
         let parts = partitions(&division.whole(), &config.cluster.broker.prefix);
@@ -81,14 +81,15 @@ impl<'c> Replicas<'c> {
         let adopted = own.iter().filter(|own| adopts(config, own));
         origins::adopt(&Vec::from_iter(adopted.map(|own| own.dir.clone())))?;
         let (stores, has_any) = (stores_of(&own), !own.is_empty());
-        // On a full disk it starts anyway, so that others can take over its partitions.
+        // Start even on a full disk, so that other counters can take over the partitions.
         match self.keep_division(&parts) {
             Err(error) if is_used(&config.store.dir.data_dir) => {
                 tracing::warn!(%error, "the settings of the cluster were not kept");
             }
             kept => kept?,
         }
-        // All are opened before one announces itself: others would ask it, and it may not start.
+        // Open all stores before announcing any replica, or peers would query a node that may still
+        // fail to start.
         let mut opened = Vec::new();
         for own in own {
             let store = match own.tenure {
@@ -108,7 +109,7 @@ impl<'c> Replicas<'c> {
         Ok(has_any)
     }
 
-    /// Gives each running replica its share of the memory, if there are so many `stores`.
+    /// Divides the memory budget by `stores`, and gives each running replica one share.
     fn share_memory(&mut self, stores: usize) {
         if std::mem::replace(&mut self.sharing, stores) != stores {
             for replica in self.present.iter().chain(self.former.running()) {
@@ -145,8 +146,8 @@ impl<'c> Replicas<'c> {
         FormerReplica::new(own, amqp, self.parts.subscribe())
     }
 
-    /// Lets the node answer for its replicas. Former ones are not backed up: that would keep their
-    /// data open after their end, and their successors have it.
+    /// Exposes the replicas to requests. Retiring replicas are not backed up: a backup would keep
+    /// their files open after retirement, and the successors have the data.
     fn serve(&self) {
         let present = self.present.iter();
         let counters = present.clone().map(|replica| Arc::clone(&replica.counter));
@@ -191,7 +192,7 @@ impl<'c> Replicas<'c> {
                 }
                 () = retry, if retry_at.is_some() => {}
             }
-            // The other replicas must not end because one can't begin.
+            // One replica's failure to start must not stop the others.
             retry_at = self.adjust().err().map(|error| {
                 tracing::error!(%error, "a partition that moves here was not started; retrying");
                 Instant::now() + RETRY_PAUSE
@@ -200,13 +201,12 @@ impl<'c> Replicas<'c> {
         }
     }
 
-    /// Starts the replicas that are new by the present settings, and lets those retire whose
-    /// partitions move away.
+    /// Starts newly assigned replicas, and retires the replicas whose partitions move away.
     fn adjust(&mut self) -> Result<(), NodeError> {
         let (parts, config) = (Arc::clone(&self.parts.borrow()), self.config);
         let own = own_replicas(&parts, &config.name.name, &config.store.dir.data_dir)?;
-        // First: a counter without counters of its own could not start after a change that it has
-        // not kept.
+        // Persist first: without a configured counter list, the node could not restart after an
+        // unrecorded change.
         match self.keep_division(&parts) {
             Err(error) if config.division.has_counters() => {
                 tracing::warn!(%error, "the settings of the cluster were not kept");

@@ -1,4 +1,4 @@
-//! What the retirement of a replica does to its counter and its directory.
+//! Retires a replica: stops the counter and removes the directory.
 //!
 //! Invariant: after a crash, the name of the directory shows what is still to be done.
 
@@ -65,9 +65,9 @@ fn failed_at(dir: &Path, error: &io::Error) -> NodeError {
     }
 }
 
-/// Deletes the queues of all replicas that a counter had, which has left the cluster and can't do
-/// that itself. Those that are deleted already are no error. Returns why one of them is still
-/// needed, if so; others may have been deleted.
+/// Deletes all replica queues of a counter that has left the cluster and can't clean up itself.
+/// Missing queues are ignored. If a queue is still needed, returns the reason; other queues may
+/// have been deleted.
 ///
 /// # Errors
 /// The broker can't be reached, or an operation fails.

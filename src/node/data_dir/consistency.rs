@@ -1,6 +1,6 @@
-//! Whether stores or backups are parts of one service, each in its place.
+//! Checks that stores or backups belong to one service, and are in their partitions' directories.
 //!
-//! Invariant: only what is known not to fit is refused. Nothing here writes.
+//! Invariant: only known mismatches are refused. Nothing here writes.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -13,35 +13,35 @@ use headcount_model::{Origin, Partition, Partitioning};
 use headcount_store::data_dir::LOCAL_COUNTER;
 use headcount_store::{StoreError, origin};
 
-/// A partition, and how many there are.
+/// A partition and the total partition count.
 pub(crate) type PartitionOf = (Partition, Partitioning);
 
-/// The place of a store with all items.
+/// The only partition of an unpartitioned store.
 pub(crate) const WHOLE: PartitionOf = (Partition(0), Partitioning::SINGLE);
 
 /// The last second that a date can show, in milliseconds since the Unix epoch.
 const DATE_MAX_MS: u64 = 253_402_300_799_000;
 
-/// A store or a backup that knows its origin.
+/// A store or backup with a recorded origin.
 pub(crate) struct Piece {
     pub path: PathBuf,
     pub origin: Origin,
     pub is_of_counter: bool,
 }
 
-/// What a directory passes for by its name.
+/// The partition that a directory's name implies.
 pub(crate) fn place_of(dir: &Path) -> PartitionOf {
     part_of(dir).unwrap_or(WHOLE)
 }
 
-/// Whether the service of an origin is that from which its items are.
+/// Whether the origin names the service that the items really came from.
 pub(crate) fn is_identified(origin: &Origin) -> bool {
     origin
         .restored
         .is_none_or(|restored| restored.is_identified)
 }
 
-/// The stores in a data directory that know their origin.
+/// The stores in a data directory that have a recorded origin.
 pub(crate) fn pieces(data_dir: &Path) -> Vec<Piece> {
     let dirs: BTreeSet<_> = named_dirs(data_dir).chain([data_dir.to_owned()]).collect();
     let piece = |path: PathBuf| {
@@ -57,17 +57,17 @@ pub(crate) fn pieces(data_dir: &Path) -> Vec<Piece> {
     dirs.into_iter().filter_map(piece).collect()
 }
 
-/// Checks the stores of a data directory. Returns what to point out about them.
+/// Checks the stores of a data directory. Returns a warning, if any.
 ///
 /// # Errors
-/// One is in the wrong place, or of another service.
+/// A store is in the wrong directory, or belongs to another service.
 pub fn check_dir(data_dir: &Path) -> Result<Option<String>, NodeError> {
     let pieces = pieces(data_dir);
     check(&pieces, false).map_err(as_setting)?;
     Ok(different_backups(&pieces))
 }
 
-/// A directory that does not fit is a wrong setting of a node.
+/// Reports a mismatched directory as an invalid `data-dir` setting.
 pub(crate) fn as_setting(error: StoreError) -> NodeError {
     NodeError::Setting {
         key: "data-dir",
@@ -75,8 +75,8 @@ pub(crate) fn as_setting(error: StoreError) -> NodeError {
     }
 }
 
-/// Checks pieces that are to be used together. A counter that `adopts` takes restored history of
-/// another service than its cluster's.
+/// Checks that pieces can be used together. With `adopts`, restored history may come from a
+/// different service than the cluster's.
 pub(crate) fn check(pieces: &[Piece], adopts: bool) -> Result<(), StoreError> {
     for (at, piece) in pieces.iter().enumerate() {
         let origin = &piece.origin;
@@ -103,7 +103,7 @@ fn may_join(piece: &Piece, other: &Piece, adopts: bool) -> bool {
     if !is_identified(ours) || ours.service.is_same(&theirs.service) {
         return true;
     }
-    // A cluster that was started before its restore has drawn an id of its own.
+    // A cluster started before the restore has generated its own service id.
     let began_at_ms = theirs.service.name().map(|id| id.began_at_ms());
     let precedes = ours
         .restored
@@ -111,7 +111,7 @@ fn may_join(piece: &Piece, other: &Piece, adopts: bool) -> bool {
     other.is_of_counter && theirs.restored.is_none() && (adopts || precedes)
 }
 
-/// Checks that `dir` is the place for the items of this partition.
+/// Checks that `dir` is the right directory for the partition `is`.
 pub(crate) fn check_place(dir: &Path, is: PartitionOf) -> Result<(), StoreError> {
     let (passes_for, name, count) = (place_of(dir), place(is.0, is.1), is.1.count());
     let detail = if is == passes_for {
@@ -156,7 +156,7 @@ pub(crate) fn different_backups(pieces: &[Piece]) -> Option<String> {
     })
 }
 
-/// A time as in HTTP headers, which people read too.
+/// Formats a time as an HTTP date, for messages.
 #[must_use]
 pub fn date(at_ms: u64) -> String {
     httpdate::fmt_http_date(SystemTime::UNIX_EPOCH + Duration::from_millis(at_ms.min(DATE_MAX_MS)))
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restored_store_fits_its_service_and_a_cluster_that_began_too_early() {
+    fn restored_store_matches_its_service_or_a_cluster_started_before_the_restore() {
         for (began_at_ms, words, fits) in [
             (10, "", true),
             (20, "old restored", true),

@@ -1,7 +1,8 @@
 //! The time of the last complete backup, kept through restarts.
 //!
-//! Invariant: it is the name of an empty file in the data directory, `.last-backup-UNIX_MS`. So it
-//! takes no block of a full disk, cannot be torn, and is ignored by earlier releases.
+//! Invariant: the time is stored in the name of an empty file, `.last-backup-UNIX_MS`, in the data
+//! directory. The file needs no block on a full disk, cannot be torn, and is ignored by earlier
+//! releases.
 
 use std::fs::{self, File};
 use std::io;
@@ -14,7 +15,7 @@ use headcount_http::LastBackup;
 
 const PREFIX: &str = ".last-backup-";
 
-/// See the module documentation.
+/// The marker file whose name records the time of the last complete backup.
 pub(crate) struct LastBackupFile {
     data_dir: PathBuf,
     taken_at_ms: Mutex<Option<u64>>,

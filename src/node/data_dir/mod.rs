@@ -1,4 +1,4 @@
-//! A node's data directory: its stores, the directories of partitions, and what they are part of.
+//! A node's data directory: the stores, the partition directories and their origins.
 //!
 //! Invariant: a store is opened only in the place, and for the service, that it belongs to.
 

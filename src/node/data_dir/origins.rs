@@ -1,7 +1,7 @@
-//! Gives the stores of a node their origins, and keeps these.
+//! Assigns and persists each store's origin: the service and partition that the store belongs to.
 //!
-//! Invariant: in a cluster, no store gets an id from a restored one beside it, or gives it one: it
-//! would vouch for history that nobody has admitted.
+//! Invariant: in a cluster, service ids never pass between a restored store and its siblings.
+//! Sharing an id would vouch for history that the cluster has not admitted.
 
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
@@ -45,8 +45,8 @@ pub(crate) fn union<'s>(services: impl IntoIterator<Item = &'s Service>) -> Serv
     Vec::from_iter(services.into_iter().flat_map(Service::ids).copied()).into()
 }
 
-/// The service of stores that belong together: what they know, or else an id by the oldest. That is
-/// the same at each start, also if a full disk does not keep it.
+/// The service of sibling stores: their recorded ids, or else an id derived from the oldest store.
+/// The result is the same at every start, even if a full disk prevents saving it.
 pub(crate) fn service_of(stores: &[(Identity, Option<Origin>)]) -> Service {
     let known = union(
         stores
@@ -62,7 +62,7 @@ pub(crate) fn service_of(stores: &[(Identity, Option<Origin>)]) -> Service {
     }
 }
 
-/// Makes the open stores of `serve` one service. They are not those of a backup any more.
+/// Assigns the open stores of `serve` to one service, and clears their restored state.
 pub(crate) fn settle_local(
     dirs: &[PathBuf],
     stores: &mut [DiskStore],
@@ -87,8 +87,8 @@ pub(crate) fn settle_local(
     Ok(origins)
 }
 
-/// Records that the history of a store branches off its backup here. That tells a staging copy from
-/// a later backup of the original ([`headcount_model::Lineage`]).
+/// Records that a store's history branches from the backup here. The mark distinguishes a staging
+/// copy from a later backup of the original ([`headcount_model::Lineage`]).
 fn mark_restore(store: &mut DiskStore) -> Result<(), NodeError> {
     let mark = history_mark(new_epoch()?, Mark::Held);
     store.record(mark.id(), mark.checksum());
@@ -120,7 +120,7 @@ pub(crate) fn settle_replica(dir: &Path, reader: &DiskReader) -> Result<Origin, 
     Ok(origin)
 }
 
-/// Keeps each change of an origin.
+/// Persists each change of an origin.
 pub(crate) async fn keep_changes(
     reader: DiskReader,
     mut origin: watch::Receiver<Origin>,
@@ -132,7 +132,8 @@ pub(crate) async fn keep_changes(
     std::future::pending().await
 }
 
-/// A node runs on a full disk too, and finds the same ids again at its next start.
+/// Persists an origin. A failure only warns: the node must run on a full disk, and derives the same
+/// ids at the next start.
 fn keep(reader: &DiskReader, origin: &Origin) {
     if let Err(error) = reader.keep_origin(origin) {
         tracing::warn!(%error, "the identity of the service was not kept");
@@ -172,7 +173,7 @@ pub(crate) fn last_written_ms(dirs: &[PathBuf]) -> u64 {
     since.map_or_else(now_ms, |since| since.as_millis() as u64)
 }
 
-/// Makes those of these stores that `serve` has used restored ones, which a counter takes.
+/// Marks the stores that `serve` has used as restored, so that a counter can claim them.
 pub(crate) fn adopt(dirs: &[PathBuf]) -> Result<(), NodeError> {
     let stopped_at_ms = last_written_ms(dirs);
     for dir in dirs {

@@ -1,7 +1,7 @@
 //! The owner of a data directory that an operator makes.
 //!
-//! Invariant: what root makes for a service belongs to whom its place belongs: the service may run
-//! as another user.
+//! Invariant: a directory that root creates gets the owner of the nearest existing directory,
+//! because the service may run as another user.
 
 use std::io;
 use std::os::unix::fs::{MetadataExt, lchown};
@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 
 use rustix::process::geteuid;
 
-/// The owner of a place, if root makes something there, and the place.
+/// The user, group and path of the nearest existing directory; `None` unless running as root.
 pub(crate) struct Owner(Option<(u32, u32, PathBuf)>);
 
 impl Owner {
-    /// Whom the directory at `path` belongs to, or else the nearest one above it.
+    /// Finds the owner of `path`, or of its nearest existing ancestor.
     pub(crate) fn of(path: &Path) -> Self {
         if !geteuid().is_root() {
             return Self(None);
@@ -26,8 +26,7 @@ impl Owner {
         }))
     }
 
-    /// Takes over the directory at `path`, with everything in it, and the directories above it that
-    /// were made for it.
+    /// Changes the owner of `path` recursively, and of the ancestors that were created for it.
     pub(crate) fn take(&self, path: &Path) -> io::Result<()> {
         let Some((user, group, place)) = &self.0 else {
             return Ok(());
@@ -51,6 +50,6 @@ fn hand_over(path: &Path, user: u32, group: u32) -> io::Result<()> {
             lchown(entry.path(), Some(user), Some(group))?
         }
     }
-    // Last, so that nobody else can put something there meanwhile.
+    // Change the directory last, so that the new owner can't add entries during the walk.
     lchown(path, Some(user), Some(group))
 }

@@ -1,6 +1,6 @@
 //! The directories of partitions in a data directory: their names, and which of them exist.
 //!
-//! Invariant: a directory is never read with another number of partitions than its name has.
+//! Invariant: a directory is read only with the partition count in its name.
 
 use std::path::{Path, PathBuf};
 
@@ -10,13 +10,13 @@ use headcount_cluster::partitions::place;
 use headcount_model::{Partition, Partitioning};
 use headcount_store::data_dir::{LOCAL_COUNTER, ReadOnlyDir};
 
-/// Maximum number of partitions that are chosen by the number of cores. A count asks each one.
+/// Maximum partition count for `auto`, because each count query goes to every partition.
 const CHOSEN_MAX: usize = 8;
 
 /// The extension of a data directory while `headcount repartition` makes it.
 pub(crate) const UNFINISHED: &str = "unfinished";
 
-/// The partition whose [`place`] a directory is called after. The number of a change may follow.
+/// Parses a directory name as a partition's [`place`], optionally followed by a change number.
 pub(crate) fn part_of(dir: &Path) -> Option<(Partition, Partitioning)> {
     let dir = std::path::absolute(dir).ok()?;
     let (partition, rest) = dir
@@ -31,8 +31,7 @@ pub(crate) fn part_of(dir: &Path) -> Option<(Partition, Partitioning)> {
     ))
 }
 
-/// If the data directory at `dir` is that of one of several partitions: the directory of all, and
-/// their number.
+/// If `dir` holds one of several partitions, returns the parent directory and the partition count.
 #[must_use]
 pub fn whole_of(dir: &Path) -> Option<(PathBuf, u16)> {
     let dir = std::path::absolute(dir).ok()?;
@@ -46,8 +45,8 @@ pub fn is_used(path: &Path) -> bool {
     partitioning_of(path).is_some()
 }
 
-/// Refuses one of several partitions as the data directory of a node that has only one: it would
-/// take a part of the items for all of them.
+/// Refuses a partition's directory as the data directory of an unpartitioned node, which would
+/// mistake a part of the items for all.
 pub(crate) fn refuse_part(data_dir: &Path) -> Result<(), NodeError> {
     let linked = || whole_of(&data_dir.canonicalize().ok()?);
     match whole_of(data_dir)
@@ -66,7 +65,7 @@ pub(crate) fn refuse_part(data_dir: &Path) -> Result<(), NodeError> {
     }
 }
 
-/// Refuses the data directory of one partition where there should be one for each of several.
+/// Refuses an unpartitioned data directory where several partitions are expected.
 pub(crate) fn refuse_undivided(data_dir: &Path) -> Result<(), NodeError> {
     if is_data_dir(data_dir) {
         Err(NodeError::Setting {
@@ -96,17 +95,17 @@ pub(crate) fn part_dirs(data_dir: &Path) -> Vec<PathBuf> {
     dirs
 }
 
-/// The entries of `data_dir` that are called after a partition.
+/// The entries of `data_dir` that are named after a partition.
 pub(crate) fn named_dirs(data_dir: &Path) -> impl Iterator<Item = PathBuf> {
-    // It does not exist yet, or opening it fails with the reason.
+    // Errors are ignored: the directory does not exist yet, or opening it reports the cause.
     let entries = std::fs::read_dir(data_dir).into_iter().flatten().flatten();
-    // Others may have other directories there, such as `lost+found`, which only root can read.
+    // Skip unrelated directories such as `lost+found`, which only root can read.
     entries
         .map(|entry| entry.path())
         .filter(|path| part_of(path).is_some())
 }
 
-/// The data directories of a service that runs alone, one for each partition.
+/// The store directories of `serve`, one per partition.
 ///
 /// # Errors
 /// The data directory was divided in another way.
@@ -159,8 +158,8 @@ pub(crate) fn refuse_unfinished(data_dir: &Path) -> Result<(), NodeError> {
     }
 }
 
-/// The stores of a data directory, and the number of partitions if it is divided. A counter has
-/// those that are there; a service that runs alone must have all.
+/// The stores in a data directory, and the partition count if partitioned. A counter may hold any
+/// subset of the partitions; `serve` must hold all.
 ///
 /// # Errors
 /// No service would start with the directory.
@@ -182,7 +181,7 @@ pub fn stores_in(data_dir: &Path) -> Result<(Vec<PathBuf>, Option<u16>), NodeErr
     Ok((dirs, Some(partitioning.count())))
 }
 
-/// Refuses the place of a partition that has no store, although others have.
+/// Refuses a partition directory that has no store.
 pub(crate) fn refuse_missing(dir: &Path) -> Result<(), NodeError> {
     if part_of(dir).is_none() || is_data_dir(dir) {
         Ok(())
@@ -206,8 +205,8 @@ pub(crate) fn partitioning_of(data_dir: &Path) -> Option<Partitioning> {
     }
 }
 
-/// The partitions of a new service on so many cores. Parsing takes about as long as counting, so
-/// each store has two.
+/// The partition count for a new service: one per two cores, because parsing takes about as long as
+/// counting.
 pub(crate) fn partitioning_for(cores: usize) -> Partitioning {
     Partitioning::new((cores / 2).min(CHOSEN_MAX) as u16).unwrap_or(Partitioning::SINGLE)
 }
@@ -215,7 +214,7 @@ pub(crate) fn partitioning_for(cores: usize) -> Partitioning {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn two_cores_get_one_partition_and_many_get_few() {
+    fn automatic_partition_count_is_half_the_cores_up_to_a_limit() {
         let counts = [1, 2, 3, 4, 8, 256].map(|cores| super::partitioning_for(cores).count());
         assert_eq!(counts, [1, 1, 1, 2, 4, 8]);
     }

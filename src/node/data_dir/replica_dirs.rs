@@ -1,6 +1,6 @@
-//! Checks that the replicas in a data directory are those that the settings give its counter.
+//! Checks that a data directory holds the replicas that the settings assign to the counter.
 //!
-//! Invariant: no store is used for another partition than that of its items.
+//! Invariant: a store is used only for the partition that its items belong to.
 
 use std::path::Path;
 
@@ -13,8 +13,8 @@ use headcount_store::{Store, StoreReader};
 /// Number of groups of items that are checked when a store is opened.
 const GROUPS_CHECKED: usize = 1_000;
 
-/// Checks that the items of a store belong to a partition. They do not if a backup of another
-/// partition was restored there, and then would count twice. A look at some of them shows it.
+/// Checks that a sample of a store's items belongs to `partition`. This detects a restored backup
+/// of another partition, whose items would count twice.
 pub(crate) fn check_items(
     store: &impl Store,
     partition: Partition,
@@ -38,11 +38,11 @@ pub(crate) fn check_items(
     Ok(())
 }
 
-/// The replicas that a counter has, the present ones first.
+/// A counter's replicas, current before former.
 ///
 /// # Errors
-/// Its data directory has items that it never held by these settings: they would be missing or
-/// count twice.
+/// The data directory has items that these settings never assigned to the counter. Those items
+/// would be missing or count twice.
 pub(crate) fn own_replicas<'p>(
     parts: &'p [ClusterPart],
     counter: &CounterName,

@@ -1,6 +1,6 @@
-//! The file in which a counter with several partitions keeps how its cluster is divided. With it, a
-//! counter that follows starts without a coordinator: it must be able to empty its queues while the
-//! broker takes no announcement, and to tell empty counters that a broker was replaced.
+//! The file in which a partitioned counter persists the cluster's partition settings, so as to
+//! restart without a coordinator. A counter must be able to drain its queues while the broker
+//! blocks announcements, and to tell empty counters that the broker was replaced.
 //!
 //! Invariant: the file is replaced as a whole, before the replicas that it describes are created.
 
@@ -13,7 +13,7 @@ use headcount_log_amqp::{division_to_keep, kept_division};
 use headcount_model::Division;
 use headcount_store::make_dir;
 
-/// Hidden, so that it keeps no other node from using a directory whose partitions are gone.
+/// Hidden, so that another node can reuse the directory once the partitions are gone.
 const FILE_NAME: &str = ".division";
 
 /// The division that is kept in `data_dir`, if there is one.
@@ -37,7 +37,7 @@ pub(crate) fn read(data_dir: &Path) -> Result<Option<Division>, NodeError> {
     })
 }
 
-/// Keeps a division in `data_dir` durably, unless it is there already.
+/// Durably writes `division` to `data_dir`, unless unchanged.
 ///
 /// # Errors
 /// The file can't be written.

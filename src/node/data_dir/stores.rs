@@ -33,7 +33,7 @@ use headcount_store::{Store, StoreError, StoreReader, StoreShape, origin};
 /// A running counter.
 pub(crate) struct RunningCounter {
     task: JoinHandle<()>,
-    /// Whether it was asked to end while the node goes on.
+    /// Whether the counter is expected to stop while the node keeps running.
     is_asked: Arc<AtomicBool>,
     result: oneshot::Receiver<Result<(), CounterError>>,
 }
@@ -71,7 +71,7 @@ pub(crate) fn run_counter<S: Store, D: Deliveries>(
 }
 
 impl RunningCounter {
-    /// Lets it end while the node goes on.
+    /// Allows the counter to stop without stopping the node.
     pub(crate) fn may_end(&self) {
         self.is_asked.store(true, Ordering::Relaxed);
     }
@@ -138,10 +138,10 @@ pub(crate) fn options(memory_bytes_max: usize) -> DiskOptions {
     }
 }
 
-/// Refuses a file in the place of the directory `path`, or of one above it. The operating system
-/// would name neither the file nor the `flag` that has it.
+/// Fails if `path` or an ancestor is a file. The operating system's error would name neither the
+/// file nor the `flag`.
 pub(crate) fn refuse_file(path: &Path, flag: &str) -> Result<(), StoreError> {
-    // Without a final slash, with which a file is not found.
+    // Strip a trailing slash, which would make a file appear missing.
     let mut parts = path.components().as_path().ancestors();
     match parts.find(|part| part.exists()) {
         Some(file) if !file.is_dir() => Err(StoreError::Foreign {
@@ -198,8 +198,7 @@ pub(crate) fn recount_fully(reader: &DiskReader, part: PartitionOf) -> Result<Re
     Ok(found)
 }
 
-/// Refuses a store that does not know its origin, if its items are of a smaller partition than its
-/// place.
+/// Refuses a store of unknown origin whose items cover a smaller partition than `path` implies.
 pub(crate) fn refuse_finer(path: &Path, reader: &DiskReader) -> Result<(), StoreError> {
     if origin::of_dir(path)?.1.as_ref().is_some_and(is_identified) {
         return Ok(());
@@ -224,8 +223,8 @@ pub(crate) fn is_data_dir(path: &Path) -> bool {
 /// Makes the data directory `to` with all that can be read of a stopped `serve`, and recounts it.
 ///
 /// # Errors
-/// The directory is not that of `headcount serve`, or has damage that leaves nothing; `to` is not
-/// empty or can't be written.
+/// The directory does not belong to `headcount serve`, or nothing is recoverable; `to` is not empty
+/// or can't be written.
 pub fn salvage(config: &StoreArgs, to: &Path) -> Result<(Salvaged, Recount), NodeError> {
     let from = &config.dir.data_dir;
     refuse_file(from, "--data-dir")?;
@@ -308,7 +307,7 @@ fn restore_horizon_key(
     store.close()
 }
 
-/// The tenants of a salvaged data directory that have lost readings, each with their number.
+/// The number of lost readings for each affected tenant of a salvaged data directory.
 pub(crate) fn lost_readings(
     path: &Path,
     memory_bytes: usize,

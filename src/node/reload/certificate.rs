@@ -1,7 +1,7 @@
 //! The certificate for HTTPS: read at the start of a node, and again when its files change.
 //!
-//! Invariant: a certificate that can't be used is reported, and the present one stays. The expiry
-//! that is reported is that of the certificate in use, not that of the files.
+//! Invariant: an unusable certificate is reported, and the current certificate stays in use. The
+//! reported expiry describes the certificate in use, not the files.
 
 use std::convert::Infallible;
 use std::fs;
@@ -16,8 +16,8 @@ use headcount_runtime::clock::now_ms;
 use headcount_runtime::supervisor::{Supervisor, Task};
 use headcount_telemetry as telemetry;
 
-/// Interval at which the files are read. They are small, and their times and numbers may stay the
-/// same when a directory of them is replaced.
+/// Polling interval. The files are small, and are read whole because timestamps and inode numbers
+/// may stay the same when their directory is replaced.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The contents of both files.
@@ -61,7 +61,7 @@ fn read([chain, key]: &[PathBuf; 2]) -> Result<Pair, NodeError> {
     Ok(pair)
 }
 
-/// Sets the metric, and logs a near end unless it was `told` already. Returns what is told now.
+/// Sets the expiry metric, and logs a near expiry unless it equals `told`. Returns the next `told`.
 fn report_expiry(certificate: &Certificate, told: Option<Expiry>) -> Option<Expiry> {
     let at_ms = certificate.expires_ms()?;
     metrics::gauge!(telemetry::CERTIFICATE_EXPIRY).set((at_ms / 1_000) as f64);
@@ -76,7 +76,7 @@ fn report_expiry(certificate: &Certificate, told: Option<Expiry>) -> Option<Expi
     Some(expiry)
 }
 
-/// The same for an authority above the issuer that has expired.
+/// Logs once that an authority above the issuer has expired. Returns the next `told`.
 fn report_above(certificate: &Certificate, told: Option<u64>) -> Option<u64> {
     let at_ms = certificate.expired_above_ms()?;
     if told != Some(at_ms) {
@@ -89,8 +89,8 @@ fn report_above(certificate: &Certificate, told: Option<u64>) -> Option<u64> {
     Some(at_ms)
 }
 
-/// Applies each change of the files after `applied`. What can't be used is tried again, and
-/// reported once.
+/// Reloads the files whenever they differ from `applied`. An unusable pair is retried, and reported
+/// once.
 async fn follow(
     files: [PathBuf; 2],
     mut applied: Pair,

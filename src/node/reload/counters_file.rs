@@ -1,7 +1,7 @@
-//! Follows the file with the counters of a cluster while a node runs.
+//! Watches the counters file while a node runs.
 //!
-//! Invariant: a node only takes a history that continues the one that it has, and that a node could
-//! start with. So it is always where some restart would have brought it.
+//! Invariant: a new counter history is applied only if it extends the current history and would be
+//! valid at startup. So a restart could reach every state that a reload reaches.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) struct CountersFile {
     division: DivisionArgs,
     ticks: Interval,
-    /// What the last check found, and whether that was dealt with.
+    /// The last read's result, and whether it was handled.
     last: Option<(Result<CounterHistory, String>, bool)>,
 }
 
@@ -32,7 +32,7 @@ impl CountersFile {
         }
     }
 
-    /// Waits for the next change; for ever if there is no file. Dropping the future loses nothing.
+    /// Waits for the next change; forever if there is no file. Cancel safe.
     pub(crate) async fn changed(&mut self) -> DivisionArgs {
         while self.division.counters_file().is_some() {
             self.ticks.tick().await;
@@ -49,8 +49,8 @@ impl CountersFile {
         std::future::pending().await
     }
 
-    /// Takes what two checks in a row have found: a part of a file that is being written may be
-    /// valid, too. Returns the outcome once.
+    /// Applies the list after two identical reads, because a partial write may also parse. Returns
+    /// each outcome once.
     fn check(&mut self, found: Result<CounterHistory, String>) -> Option<Result<(), String>> {
         let Some((_, is_done)) = self.last.as_mut().filter(|(last, _)| *last == found) else {
             self.last = Some((found, false));
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_a_lasting_continuation_is_taken() {
+    async fn only_a_stable_extension_of_the_history_is_applied() {
         let flags = "--partitions 2 --replicas 2 --counters c1,c2,c3";
         let mut file = CountersFile::new(DivisionArgs::of_flags(flags));
         let mut checks = |texts: [&str; 3]| {

@@ -1,6 +1,6 @@
-//! When the end of a certificate is near enough to tell its operator, and in which words.
+//! Decides when to warn of a certificate's expiry, and words the warning.
 //!
-//! Invariant: pure. The log, `headcount status` and the alert begin at the same time.
+//! Invariant: pure. The log, `headcount status` and the alert start warning at the same time.
 
 use std::fmt::{self, Display, Formatter};
 
@@ -8,20 +8,19 @@ use jiff::Timestamp;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
-/// How long before its end a certificate is warned of. The alert in `deploy/prometheus-rules.yml`
-/// has the same period.
+/// Days of warning before a certificate expires, as in the alert in `deploy/prometheus-rules.yml`.
 const NOTICE_DAYS: u64 = 14;
 
-/// The end of a certificate, which is near or has passed.
+/// A certificate expiry that is near or has passed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Expiry {
     at_ms: u64,
-    /// The whole days until then; `None` once it has passed.
+    /// Whole days until expiry; `None` once expired.
     days_left: Option<u64>,
 }
 
 impl Expiry {
-    /// `None` while the end at `at_ms` is far. The value changes once a day, and at the end.
+    /// `None` before the warning period. The value changes once a day, and at expiry.
     pub(crate) fn if_near(at_ms: u64, now_ms: u64) -> Option<Self> {
         let days_left = at_ms.checked_sub(now_ms).map(|ms| ms / DAY_MS);
         let is_near = days_left.is_none_or(|days| days < NOTICE_DAYS);
@@ -56,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_end_is_told_from_two_weeks_ahead() {
+    fn expiry_is_reported_from_two_weeks_ahead() {
         let end = 20 * DAY_MS;
         let told = |now_ms| {
             let text = Expiry::if_near(end, now_ms)?.to_string();

@@ -1,7 +1,7 @@
 //! The API keys of a service: read at its start, and again when their file changes.
 //!
-//! Invariant: a service that others can reach has keys, unless its operator wants none. A file that
-//! is missing or not valid never opens a service that had keys.
+//! Invariant: a remotely reachable service requires keys, unless the operator opts out. A missing
+//! or invalid file never turns authentication off.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -28,7 +28,7 @@ pub(crate) fn open_keys(
     };
     let keys = Keys::default();
     if let Some(file) = file {
-        // Before it is read: a change in between is applied later.
+        // Take the revision before reading, so that a change in between is applied later.
         let applied = file.revision().ok();
         let present = file.read().map_err(|error| fault(error.to_string()))?;
         if config.keys.keys_file.is_some() && present.is_none() {
@@ -60,8 +60,7 @@ pub(crate) fn open_keys(
     Ok(keys)
 }
 
-/// Applies each change of the file after the revision `applied`. What can't be read is tried again
-/// until it can.
+/// Reloads the file whenever its revision differs from `applied`. Failed reads are retried.
 async fn follow(file: KeyFile, keys: Keys, mut applied: Option<Option<Revision>>) -> Infallible {
     let mut ticks = tokio::time::interval(LOOK_INTERVAL);
     let mut failed = None;
@@ -80,7 +79,7 @@ async fn follow(file: KeyFile, keys: Keys, mut applied: Option<Option<Revision>>
             }
             Err(error) if failed.as_ref() != Some(&error) => {
                 if !keys.are_needed() {
-                    // Somebody wanted to lock the service.
+                    // Fail closed: the operator meant to require keys.
                     keys.set(Vec::new());
                 }
                 tracing::error!(error, "API keys not reloaded; the previous ones stay valid");

@@ -1,8 +1,8 @@
-//! How a node learns the settings that divide its cluster from the coordinators, if it lacks them.
+//! Learns the partition settings from the coordinators, for a node that has not configured them.
 //!
-//! Invariant: such a node is where a start with the settings of a coordinator would have brought
-//! it, and takes a later history only if it continues its own. It learns nothing before the
-//! cluster is bootstrapped.
+//! Invariant: the node behaves as if started with a coordinator's settings, and accepts a counter
+//! history only if it extends the current history. Nothing is learned before the cluster's
+//! bootstrap.
 
 use std::time::Duration;
 
@@ -15,8 +15,8 @@ use headcount_cluster::partitions::SchemeWatch;
 use headcount_log_amqp::{AmqpOptions, Heard};
 use headcount_model::Division;
 
-/// How long a node that starts listens for further coordinators, one of which may have a later
-/// change: a little longer than they pause between announcements.
+/// How long a starting node waits for other coordinators, which may know a later change. Slightly
+/// longer than the announcement interval.
 const OTHERS_WAIT: Duration = Duration::from_millis(1_200);
 
 /// Where the changes of the counters come from.
@@ -54,11 +54,11 @@ impl Changes {
         }
     }
 
-    /// Waits until the cluster shows what the node's `own` settings lack. Returns all of them, and
-    /// the later changes.
+    /// Waits for a coordinator to announce the partition settings that `own` lacks. Returns the
+    /// complete settings and the source of later changes.
     ///
     /// # Errors
-    /// The cluster has other settings than those that are set.
+    /// The configured settings conflict with the cluster's.
     pub(crate) async fn learn(
         own: &DivisionArgs,
         amqp: &AmqpOptions,
@@ -81,7 +81,7 @@ impl Changes {
         Ok((division, changes))
     }
 
-    /// Waits for the next change; for ever if there can be none. Dropping the future loses nothing.
+    /// Waits for the next change; forever if there can be none. Cancel safe.
     pub(crate) async fn next(&mut self) -> DivisionArgs {
         let division = match self {
             Self::File(file) => file.changed().await,
@@ -114,7 +114,7 @@ impl Follower {
     }
 }
 
-/// The settings after the changes that `cluster` has beyond `own`, if it has any.
+/// Applies the counter changes that `cluster` has and `own` lacks; `None` if there are none.
 fn later(own: &DivisionArgs, cluster: &Division) -> Result<Option<DivisionArgs>, String> {
     if own.counters().continues(&cluster.counters) {
         return own.agrees_with(cluster).map(|()| None);
@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_continuation_is_followed() {
+    fn only_an_extension_of_the_history_is_followed() {
         let of = |flags| DivisionArgs::of_flags(&format!("--partitions 4 {flags}"));
         let own = of("--counters c1,c2,+c3");
         let follows = |flags| {
