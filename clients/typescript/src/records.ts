@@ -1,4 +1,4 @@
-// The records of a spool's files, as docs/guides/spool.md describes them. They are ASCII, so a character is a byte.
+// The records of a spool's files, described in docs/internals/spool.md. They are ASCII, so a character is a byte.
 //
 // Invariant: a record begins and ends with a line feed, so a torn one spoils no other.
 

@@ -1,4 +1,4 @@
-"""The records of a spool's files, as docs/guides/spool.md describes them.
+"""The records of a spool's files, as docs/internals/spool.md describes them.
 
 Invariant: a record begins and ends with a line feed, so a torn one spoils no other.
 """

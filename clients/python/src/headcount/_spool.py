@@ -1,4 +1,4 @@
-"""A spool's folder, which processes share without locks. docs/guides/spool.md describes it.
+"""A spool's folder, which processes share without locks. docs/internals/spool.md describes it.
 
 All append to one open file. Whoever delivers renames it first, which seals it, and reads it afterwards. An append
 counts only if the file still has its name after the write, and is repeated otherwise.
