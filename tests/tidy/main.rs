@@ -4,11 +4,11 @@
 
 #![allow(clippy::expect_used, clippy::panic, reason = "these are tests")]
 
-mod anchors;
 mod errors;
 mod features;
 mod image;
 mod layers;
+mod links;
 mod measures;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -91,7 +91,6 @@ fn check(path: &str, text: &str) -> Vec<String> {
             "{path}:1: open with `//!`: the purpose, then the invariant"
         ));
     }
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
     // Unit tests at the end of a file may name anything.
     let tests = text.lines().position(|line| line.ends_with("mod tests {"));
     for (index, line) in text.lines().enumerate() {
@@ -105,11 +104,6 @@ fn check(path: &str, text: &str) -> Vec<String> {
         if is_rust && tests.is_none_or(|at| index < at) && !line.trim_start().starts_with("//") {
             for name in beyond_border(path, line) {
                 find(format!("`{name}` is beyond a border of this module"));
-            }
-        }
-        if path.ends_with(".md") {
-            for target in links(line).filter(|target| !dir.with_file_name(target).exists()) {
-                find(format!("the link to {target} leads nowhere"));
             }
         }
     }
@@ -151,13 +145,6 @@ fn beyond_border(path: &str, line: &str) -> Vec<String> {
         }
     }
     found
-}
-
-/// The relative links of a line of Markdown.
-fn links(line: &str) -> impl Iterator<Item = &str> {
-    let targets = line.split("](").skip(1);
-    let targets = targets.filter_map(|rest| rest.split([')', '#']).next());
-    targets.filter(|target| !target.is_empty() && !target.contains([':', ' ']))
 }
 
 /// Test programs that lock data directories and start processes as well: between its fork and its
@@ -351,12 +338,6 @@ fn each_rule_refuses_something() {
         ),
         ("a.md", &machine[0], 1),
         ("a.md", &machine[1], 0),
-        (
-            "docs/a.md",
-            "[a](../README.md#c), [d](https://e), [f](#g)",
-            0,
-        ),
-        ("docs/a.md", "[a](b.md#c)", 1),
         ("src/cli/a.rs", "//! A.\nuse headcount_http::serve;\n", 1),
         ("src/cli/a.rs", "//! A.\nuse headcount_model::Batch;\n", 0),
         (
