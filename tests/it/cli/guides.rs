@@ -9,6 +9,7 @@ use crate::node::Node;
 use crate::texts::texts_in;
 use headcount_testkit::docs::try_run;
 
+const BILLING: &str = include_str!("../../../docs/guides/billing.md");
 const LIMITS: &str = include_str!("../../../docs/guides/limits.md");
 const RETENTION: &str = include_str!("../../../docs/guides/retention.md");
 
@@ -56,7 +57,14 @@ fn the_guide_to_active_users_is_true() {
 
 #[test]
 fn the_guide_to_billing_is_true() {
-    follow(include_str!("../../../docs/guides/billing.md"));
+    follow(BILLING);
+}
+
+#[test]
+fn billed_users_match_each_invoice_after_late_readings_corrections_and_voids() {
+    let printed = follow(BILLING).run(include_str!("billed_users.sh"));
+    let expected = "\n10 rows agree\nwere entries deleted\nno such row\n";
+    assert!(printed.ends_with(expected), "{printed}");
 }
 
 #[test]
