@@ -80,6 +80,11 @@ impl SeenBarriers {
         {
             self.last.remove(&oldest);
         }
+        assert_eq!(
+            self.last.len(),
+            self.by_note.len(),
+            "both barrier indexes must have the same entries"
+        );
     }
 
     fn has(&self, id: &BatchId) -> bool {

@@ -224,6 +224,10 @@ impl Frames {
     }
 
     fn frame(&mut self, content: &[u8]) -> Vec<u8> {
+        assert!(
+            content.len() <= FRAME_BYTES_MAX,
+            "a frame must fit the decoder's limit"
+        );
         let mut out = Vec::with_capacity(FRAME_HEAD_BYTES + content.len());
         out.extend_from_slice(&(content.len() as u32).to_le_bytes());
         out.extend_from_slice(&checksum(self.number, content).to_le_bytes());

@@ -47,6 +47,10 @@ pub fn apply(store: &mut impl Store, batch: &Batch) -> Result<(Applied, NewItems
     // sequence.
     let mut marks = batch.unmarked();
     let (count, others) = insert(store, batch, marks.as_mut())?;
+    assert!(
+        count <= batch.item_count() as u64,
+        "a batch must not add more items than it has: {id:?}"
+    );
     let new = NewItems {
         count,
         marks: marks.unwrap_or_default(),
@@ -61,6 +65,10 @@ pub fn apply(store: &mut impl Store, batch: &Batch) -> Result<(Applied, NewItems
     }
     if verdict == Verdict::New {
         store.record(id, batch.checksum());
+        assert!(
+            store.judge(id, batch.checksum()) != Verdict::New,
+            "a batch must be new only once: {id:?}"
+        );
     }
     let counted = Applied::Counted {
         new: count,

@@ -221,6 +221,10 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
             }
             Event::Command(command) => {
                 self.commit_pending().await?;
+                assert!(
+                    self.recorded.is_empty(),
+                    "a command must run between commits"
+                );
                 Ok(!self.carry_out(command)?)
             }
         }
@@ -239,6 +243,7 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
             self.metrics.delivered(now);
         }
         pending.due = Some(pending.due.map_or(due, |earlier| earlier.min(due)));
+        assert!(tag >= pending.up_to, "delivery tags must not decrease");
         pending.up_to = tag;
         pending.concerns_all |= !matches!(delivered, Delivered::Batches(_));
         match delivered {
@@ -333,6 +338,7 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
             }
             kept => kept?,
         }
+        self.assert_committed();
         self.metrics.committed(&pending);
         for id in &self.recorded {
             let (partition, epoch, sequence) = (id.partition, id.epoch, id.sequence);
@@ -398,6 +404,24 @@ fn log_fork(epoch: Epoch) {
 }
 
 impl<S: Store, D: Deliveries> CounterTask<S, D> {
+    /// Asserts that readers see every batch that is about to be acknowledged. Cold epochs are not
+    /// searched, because that would read the disk.
+    fn assert_committed(&self) {
+        let reader = self.store.reader();
+        let committed = reader.committed();
+        let position = committed.position();
+        for id in &self.recorded {
+            let is_committed = match position.live().get(id.partition, id.epoch) {
+                Some(epoch) => epoch.sequences.contains(id.sequence),
+                None => position.cold().is_some(),
+            };
+            assert!(
+                is_committed,
+                "a batch must be committed before it is acknowledged: {id:?}"
+            );
+        }
+    }
+
     /// Refuses the pending deliveries, which the store discarded on a full disk. `why` is the
     /// error.
     pub(super) fn refuse(&mut self, pending: &Pending, why: &str) {
@@ -440,5 +464,34 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
             _ => {}
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use headcount_model::{Acceptance, Completes, Partition, Partitioning};
+    use headcount_store::{MemoryStore, StoreShape};
+
+    #[test]
+    #[should_panic(expected = "must be committed before it is acknowledged")]
+    fn an_applied_but_uncommitted_batch_cannot_be_acknowledged() {
+        let store = MemoryStore::new(StoreShape {
+            partitioning: Partitioning::SINGLE,
+        });
+        let (_log, deliveries) = headcount_log::local();
+        let (mut task, _counter) = CounterTask::new("c".into(), 1, store, deliveries);
+        let id = BatchId {
+            partition: Partition(0),
+            epoch: Epoch(1),
+            sequence: 1,
+        };
+        let acceptance = Acceptance {
+            losses: Vec::new(),
+            completes: Completes::Nobody,
+        };
+        let batch = Arc::new(Batch::accepting(id, 0, acceptance));
+        task.apply_all(&[batch]).expect("applied");
+        task.assert_committed();
     }
 }
