@@ -67,6 +67,7 @@ pub struct LocalDeliveries {
 impl LocalDeliveries {
     /// Completes all appends up to the delivery `up_to`, with the result that `outcome` returns.
     fn settle(&mut self, up_to: DeliveryTag, outcome: impl Fn(&mut PendingAppend) -> AppendResult) {
+        assert!(up_to <= self.last, "only a delivered tag can be settled");
         let covered = self
             .unacknowledged
             .partition_point(|waiting| waiting.tag <= up_to);
@@ -145,5 +146,17 @@ impl Deliveries for LocalDeliveries {
         if let Some(told) = waiting.find(|waiting| waiting.batch == batch) {
             told.new = Some(new);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[should_panic(expected = "only a delivered tag can be settled")]
+    fn settling_an_undelivered_tag_panics() {
+        let (_log, mut deliveries) = local();
+        deliveries.refuse(DeliveryTag::default().next(), "no space");
     }
 }

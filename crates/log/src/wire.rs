@@ -160,6 +160,12 @@ pub fn parts(tenants: &[TenantItems], bytes_max: usize) -> Vec<Vec<TenantItems>>
     if !part.is_empty() {
         parts.push(part);
     }
+    let items = |group: &TenantItems| group.hashes.len();
+    assert_eq!(
+        parts.iter().flatten().map(items).sum::<usize>(),
+        tenants.iter().map(items).sum::<usize>(),
+        "splitting must keep every item"
+    );
     parts
 }
 
