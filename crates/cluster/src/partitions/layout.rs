@@ -33,6 +33,11 @@ pub fn partitions(division: &Division, prefix: &str) -> Parts {
         })]);
     }
     let holders: Vec<_> = partitioning.all().zip(division.holders()).collect();
+    assert_eq!(
+        holders.len(),
+        usize::from(partitioning.count()),
+        "every partition must be placed"
+    );
     let replicas = holders.iter().flat_map(|(partition, holders)| {
         let present = holders.present.iter();
         present.map(move |(counter, since)| PlacedReplica {

@@ -47,6 +47,10 @@ impl PartitionMove {
             self.settled_since = None;
         }
         let is_quiet = self.why_needed(nodes, now).is_none();
+        assert!(
+            !(is_quiet && self.successors.contains(&self.former)),
+            "a current replica must never be considered unneeded"
+        );
         self.settled_since = is_quiet.then(|| self.settled_since.unwrap_or(now));
         self.settled_since
             .is_some_and(|since| now.duration_since(since) >= TIMERS.settled_min)

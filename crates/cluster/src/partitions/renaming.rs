@@ -28,12 +28,20 @@ const CHANGE_INTERVAL: Duration = Duration::from_millis(500);
 /// Applies each membership change to the coordinators of all partitions, once all new replicas are
 /// complete. The coordinators switch together: the broker stores a change for the whole cluster,
 /// and a coordinator without the change can't repair queues.
+///
+/// # Panics
+/// If `nodes` does not have one coordinator for each of `parts`.
 pub async fn follow_changes(
     nodes: &[CoordinatorNode],
     parts: &Parts,
     changes: impl Stream<Item = Parts>,
     amqp: &AmqpOptions,
 ) -> Infallible {
+    assert_eq!(
+        nodes.len(),
+        parts.len(),
+        "each partition must have one coordinator"
+    );
     let mut changes = pin!(changes.fuse());
     // Announce immediately: counters that follow the coordinators wait for this to begin a change.
     let (announced, announcing) = watch::channel(first_partition_options(parts, amqp));
