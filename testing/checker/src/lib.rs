@@ -129,8 +129,8 @@ pub struct Token {
     change: Option<Change>,
 }
 
-/// A read of one coordinator, the one at `coordinator`, in one of its incarnations (`life`). What a
-/// coordinator has shown applies to one incarnation.
+/// A read sent to one incarnation (`life`) of a coordinator. Reads must be monotonic only within
+/// an incarnation.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Read {
     pub coordinator: usize,

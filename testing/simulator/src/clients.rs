@@ -21,32 +21,32 @@ use headcount_checker::{
     Violation, api,
 };
 
-/// How many tenants there are. Few, so that several clients post to the same.
+/// The number of tenants. Small, so that clients share tenants.
 pub(crate) const TENANTS: u64 = 4;
-/// How many ids a tenant has. So many that a lost item is not posted again by chance.
+/// Ids per tenant. Large, so that a lost item is unlikely to be posted again by chance.
 const IDS: u64 = 5_000;
-/// How many of them are popular, and how many of a hundred items have one of those.
+/// The number of popular ids, and the percentage of items that use one.
 const POPULAR_IDS: u64 = 20;
 const POPULAR_PERCENT: u64 = 30;
-/// Items of a post at most.
+/// The maximum number of items in a post.
 const ITEMS_MAX: u64 = 4;
 /// The longest that a client waits for the answer to a post.
 pub(crate) const POST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest pause between two requests of a client, in milliseconds.
 const PAUSE_MS: u64 = 400;
-/// One body in this number arrives in two parts.
+/// One body in this many arrives in two parts.
 const TORN_BODIES: u64 = 8;
-/// One client in this number that sends such a body disconnects after the first part.
+/// One two-part body in this many is abandoned after the first part.
 const DISCONNECTS: u64 = 4;
 /// In a run with events, the percentage of posts that have events, and of reads that are of usage.
 const EVENTS_PERCENT: u64 = 50;
 
-/// Whether the next request is about events. Without events, it draws no number.
+/// Whether the next request is about events. Consumes no randomness in a run without events.
 fn draws_events(plan: &Plan, dice: &mut Dice) -> bool {
     plan.has_events && dice.below(100) < EVENTS_PERCENT
 }
 
-/// The content of a post, as the story shows it.
+/// Formats a post for the run's trace.
 fn named(post: &Post) -> String {
     let item = |item: &Item| format!("{}/{}", item.tenant, item.id);
     let event = |event: &Dated| format!("{}@{}", item(&event.item), event.quarter());
@@ -66,13 +66,13 @@ fn id(dice: &mut Dice) -> u64 {
     dice.below(if is_popular { POPULAR_IDS } else { IDS })
 }
 
-/// The names of all tenants, also of those with deletions.
+/// The names of all tenants, including tenants with deletions.
 pub(crate) fn all_tenants(ledger: &Ledger) -> Vec<String> {
     let declared = ledger.deletions.tenants().map(str::to_owned);
     tenants().into_iter().chain(declared).collect()
 }
 
-/// The names of the tenants of which nothing is taken back.
+/// The names of the tenants without voids or erasures.
 pub(crate) fn tenants() -> Vec<String> {
     (0..TENANTS).map(tenant).collect()
 }
@@ -81,9 +81,9 @@ pub(crate) fn tenants() -> Vec<String> {
 struct Sending {
     path: &'static str,
     body: Bytes,
-    /// How much of it comes first.
+    /// The length of the first part.
     first: usize,
-    /// When the rest follows, or the client disconnects instead.
+    /// The delay before the client sends the rest or disconnects.
     pause: Duration,
     is_whole: bool,
 }
@@ -177,7 +177,7 @@ async fn post(
     let named = named(items);
     let answer = match posted {
         _ if !sending.is_whole => {
-            // Nobody has the whole body, whatever becomes of the coordinator.
+            // The body was truncated, so the post can never count.
             world.ledger.lock().refuse_post(items);
             if let Ok((200, _)) = posted {
                 world.violated(format_args!("half a body is accepted: {named}"));
@@ -284,7 +284,7 @@ pub(crate) async fn ask(
         return None;
     };
     if was_lenient || world.is_lenient() {
-        // It may lack items, but has none that nobody posted.
+        // The answer may lack items, but must not contain any that were never posted.
         (begun.read.consistency, answer.exact) = (checker::Consistency::Eventual, false);
     }
     let shown = format!("{:?} exact={}", answer.shown, answer.exact);
@@ -300,7 +300,7 @@ pub(crate) async fn ask(
     }
 }
 
-/// Checks an answer. Returns whether it showed an item that nothing required.
+/// Checks an answer. Returns whether it showed an item that did not have to be visible yet.
 pub(crate) fn judge(
     world: &World,
     begun: &Begun,

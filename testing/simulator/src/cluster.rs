@@ -1,7 +1,7 @@
 //! The nodes of a simulated cluster: real coordinators and counters over a modelled broker, disks
 //! and network.
 //!
-//! Invariant: a node that was killed is heard by nobody any more.
+//! Invariant: a killed node sends no further messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicBool;
@@ -44,7 +44,7 @@ fn options(waiting_posts_max: usize) -> CoordinatorOptions {
         floor_sent_epochs_max: 2,
     }
 }
-/// What clients may send.
+/// The size limits of client requests.
 const LIMITS: HttpLimits = HttpLimits {
     items_max: 1_000,
     bodies: BodyLimits {
@@ -59,19 +59,19 @@ const QUEUE_MESSAGES_MAX: u64 = 1_000_000;
 pub(crate) const BROKER: &str = "broker";
 /// How often counters are watched.
 const WATCH_INTERVAL: Duration = Duration::from_millis(100);
-/// How long the broker takes a silent client for connected.
+/// How long the broker takes to detect a dead client.
 pub(crate) const HEARTBEATS_MISSED: Duration = Duration::from_secs(20);
 
-/// A coordinator that runs.
+/// A running coordinator.
 #[derive(Clone)]
 pub(crate) struct RunningCoordinator {
     pub coordinator: Coordinator,
-    /// Its HTTP API.
+    /// The HTTP API.
     pub routes: Routes,
     pub life: Life,
-    /// Its number among the incarnations at its address.
+    /// The incarnation number at this address.
     pub number: u64,
-    /// Its user at the broker.
+    /// The broker user name.
     pub client: String,
     pub supervisor: Supervisor,
     pub node: Arc<CoordinatorNode>,
@@ -79,7 +79,7 @@ pub(crate) struct RunningCoordinator {
     pub close_spends: Shared<BoxFuture<'static, ()>>,
 }
 
-/// What a coordinator is known by in all of its messages.
+/// The identity that a coordinator puts in its messages.
 #[derive(Clone)]
 pub(crate) struct Identity {
     name: String,
@@ -92,7 +92,7 @@ pub(crate) struct Identity {
 pub(crate) struct SimCluster {
     pub world: Arc<World>,
     pub broker: Node,
-    /// The hosts of the broker's nodes, which have one state.
+    /// The host names of the broker's nodes, which share one state.
     pub hosts: Vec<String>,
     waiting_posts_max: usize,
     queue_type: QueueType,
@@ -102,22 +102,23 @@ pub(crate) struct SimCluster {
     coordinators: Mutex<BTreeMap<usize, (u64, Option<RunningCoordinator>)>>,
     /// A second process of a counter.
     pub twin: Mutex<Option<(String, RunningCounter)>>,
-    /// Held while a node of the broker is apart from the others.
+    /// Held while a broker node is isolated from the others.
     pub apart: tokio::sync::Mutex<()>,
     /// Whether the operator has still to accept a loss.
     pub is_unrepaired: AtomicBool,
-    /// Whether a counter could lose its items because of one that a coordinator did not name.
+    /// Whether a data loss was injected in reliance on a counter that some coordinator did not
+    /// list.
     pub relied_on_unnamed: AtomicBool,
     pub witnessed: Mutex<Witnessed>,
     /// The counters that were removed.
     pub removed: Mutex<BTreeSet<String>>,
-    /// The counters whose place others have taken. Settings name them for ever.
+    /// The replaced counters, which stay in the settings permanently.
     pub former: Mutex<BTreeMap<String, Tenure>>,
     /// The present settings.
     pub settings: watch::Sender<Parts>,
-    /// The last settings that were given to coordinators while they run.
+    /// The settings last reloaded by running coordinators.
     pub reloaded: watch::Sender<Parts>,
-    /// Held by hardships: exclusively by those that happen alone.
+    /// Held during each fault. Faults that must not overlap others take the write lock.
     pub calm: RwLock<()>,
     /// The batches of all coordinators.
     pub published: Published,
@@ -130,7 +131,7 @@ pub(crate) struct SimCluster {
 }
 
 impl RunningCoordinator {
-    /// Does work of its process, which may be paused.
+    /// Runs `work` as part of this process, so that pausing the process suspends the work.
     pub(crate) async fn run<T>(&self, work: impl Future<Output = T>) -> T {
         self.supervisor.pause().clone().hold_up(work).await
     }
@@ -187,7 +188,8 @@ impl SimCluster {
         cluster
     }
 
-    /// Makes the broker reachable at all of its hosts, except for one where another node answers.
+    /// Routes every broker host name to the shared broker, except for the host that `other`
+    /// overrides.
     pub(crate) fn install_broker(&self, other: Option<(&String, &Node)>) {
         let node = |host: &String| match other {
             Some((of_other, other)) if of_other == host => other.clone(),
@@ -197,7 +199,7 @@ impl SimCluster {
         Nodes::install(nodes);
     }
 
-    /// How a process reaches the broker. Each is a user of its own.
+    /// The AMQP options of a process. Each process has its own broker user.
     pub(crate) fn amqp(
         &self,
         client: &str,
@@ -209,7 +211,7 @@ impl SimCluster {
             supervisor: supervisor.clone(),
             witnesses: witnesses.into(),
             queue_type: self.queue_type,
-            // Each process reads it anew, and learns anew that the cluster is sealed.
+            // A fresh secret, so that each process has to rediscover that the cluster is sealed.
             secret: ClusterSecret::new("the-secret-of-the-cluster").ok(),
             ..AmqpOptions::new(self.hosts.iter().filter_map(url).collect())
         }
@@ -257,7 +259,7 @@ impl SimCluster {
         });
     }
 
-    /// The counters that run and are complete, with their items.
+    /// The item counts of the running, complete counters.
     pub(crate) fn complete(&self) -> BTreeMap<String, u64> {
         let names = self.names().into_iter();
         let complete = names.filter_map(|name| {
@@ -303,7 +305,7 @@ impl SimCluster {
         is_whole
     }
 
-    /// What a new process of a coordinator is known by.
+    /// Draws the identity of a new coordinator process.
     pub(crate) fn new_identity(&self, coordinator: usize) -> Identity {
         let life = self.world.random() as u64;
         Identity {
@@ -314,12 +316,12 @@ impl SimCluster {
         }
     }
 
-    /// Starts a new incarnation of a coordinator, unless it runs.
+    /// Starts a new incarnation of a coordinator, unless one is running.
     pub(crate) fn start_coordinator(&self, coordinator: usize) {
         self.start_coordinator_as(coordinator, self.new_identity(coordinator));
     }
 
-    /// Starts a coordinator that others take for the owner of `identity`.
+    /// Starts a coordinator with the given identity, which may be a clone's.
     pub(crate) fn start_coordinator_as(&self, coordinator: usize, identity: Identity) {
         let (life, supervisor) = (Life::default(), Supervisor::default());
         let name = coordinator_name(coordinator);
@@ -381,7 +383,7 @@ impl SimCluster {
         )
     }
 
-    /// Ends a coordinator's process, or the power of its machine.
+    /// Kills a coordinator's process, or cuts the power of its machine.
     pub(crate) fn kill_coordinator(&self, coordinator: usize, loses_power: bool) {
         let mut coordinators = self.coordinators.lock();
         let running = coordinators
@@ -411,7 +413,7 @@ impl SimCluster {
             .and_then(|(_, running)| running.clone())
     }
 
-    /// Reports a task that ended although its node lives.
+    /// Reports a task that exited unexpectedly.
     fn check(&self, coordinator: usize, running: &RunningCoordinator) {
         if let Some(end) = running.supervisor.unasked() {
             let name = coordinator_name(coordinator);
@@ -419,7 +421,7 @@ impl SimCluster {
         }
     }
 
-    /// Checks all nodes that run for tasks that ended.
+    /// Checks all running nodes for tasks that exited unexpectedly.
     pub(crate) fn check_tasks(&self) {
         self.check_counters();
         for (&coordinator, (_, running)) in &*self.coordinators.lock() {

@@ -1,7 +1,7 @@
-//! What the stores of counters hold, compared with what clients know.
+//! Compares the counters' stores with the clients' ledger.
 //!
-//! Invariant: at the end every store has each acknowledged key or a mark that hides it, and none
-//! that was never sent or always refused.
+//! Invariant: at the end, every store has each acknowledged key or an erasure mark that hides it.
+//! No store has a key that was never sent or always refused.
 
 use std::cell::OnceCell;
 use std::collections::{HashMap, HashSet};
@@ -32,8 +32,8 @@ impl SimCluster {
             && self.quotas.lock().are_stored(&running.store)
     }
 
-    /// Whether a store has no fewer keys than another one. A mark lowers their number, so those of
-    /// tenants with deletions are compared one by one.
+    /// Whether `store` has at least as many keys as `other`. Erasure lowers the count, so tenants
+    /// with deletions are compared key by key.
     pub(crate) fn has_keys_of(&self, store: &DiskReader, other: &DiskReader) -> bool {
         let deletions = &self.world.ledger.lock().deletions;
         let split = |store: &DiskReader| {
@@ -97,7 +97,7 @@ impl SimCluster {
     }
 }
 
-/// Every key that may hold, as group and id, and whether it must.
+/// Every key that may be stored: group, id, and whether the key is required.
 fn possible(ledger: &Ledger) -> impl Iterator<Item = (GroupName, String, bool)> {
     let name = |tenant| CheckedTenant::new(tenant).expect("clients choose valid names");
     let dated = move |tenant, at| GroupName::of_sightings(name(tenant), quarter(at));
@@ -123,8 +123,8 @@ pub(crate) fn acknowledged(ledger: &Ledger) -> impl Iterator<Item = (GroupName, 
     keys.chain(horizon)
 }
 
-/// Tells whether a store has a key, or a mark that hides it; `None` if it cannot be read. A store
-/// looks up no single sighting, so all are read for the first one.
+/// Returns a test for whether the store has a key, or an erasure mark that hides the key. The test
+/// gives `None` on a read error. Sightings have no point lookup, so all are loaded on first use.
 pub(crate) fn lookup(store: &DiskReader) -> impl Fn(&GroupName, &str) -> Option<bool> {
     let sightings = OnceCell::new();
     move |group, id| {
@@ -179,7 +179,7 @@ fn check_items(store: &DiskReader, expected: &Expected) -> Result<(), String> {
     let mut found = 0;
     for group in snapshot.items {
         let group = group.map_err(|error| error.to_string())?;
-        // `readings` and `check_horizon` check those.
+        // `readings` and `check_horizon` check the skipped kinds of group.
         for hash in group
             .hashes
             .iter()

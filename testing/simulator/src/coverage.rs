@@ -35,7 +35,7 @@ type Place = (String, u32);
 
 static REACHED: LazyLock<Mutex<BTreeMap<Place, (String, u64)>>> = LazyLock::new(Mutex::default);
 
-/// Starts to count, and to print the messages down to a level.
+/// Starts counting log messages, and prints those at level `prints` or above.
 pub(crate) fn start(prints: Option<Level>) {
     // Fails only if it was called before.
     let _ = tracing::subscriber::set_global_default(Counter { prints });

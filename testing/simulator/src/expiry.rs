@@ -28,7 +28,8 @@ pub(crate) async fn work(cluster: &SimCluster, plan: &Plan) {
     while plan.has_expiry && !world.is_over() {
         world.pause(PAUSE_MS).await;
         let coordinator = world.below(plan.coordinators as u64) as usize;
-        // Each horizon has its part of the run. Earlier ones are repeated, and must lower nothing.
+        // The horizons are spread over the run. Resending an earlier one must not lower the
+        // horizon.
         let due = world.elapsed().as_secs() * HORIZONS_S.len() as u64 / plan.work.as_secs();
         let number = due.saturating_sub(world.below(4) / 3) as usize;
         let done = match HORIZONS_S.get(number) {
@@ -70,7 +71,7 @@ async fn purge(cluster: &SimCluster, coordinator: usize) -> Result<(), String> {
 /// Raises the horizon to the last one, and purges every store.
 ///
 /// # Errors
-/// What does not hold yet.
+/// Describes a condition that does not hold yet.
 pub(crate) async fn finish(cluster: &SimCluster) -> Result<(), String> {
     let [.., last_s] = HORIZONS_S;
     expire(cluster, 0, last_s).await?;

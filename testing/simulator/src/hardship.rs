@@ -1,4 +1,4 @@
-//! What befalls a cluster.
+//! The faults ("hardships") that are injected into a cluster.
 //!
 //! Invariant: at any time some counter holds everything that was acknowledged, on its disk or in
 //! its queue. docs/reference/guarantees.md names the losses that happen otherwise.
@@ -17,7 +17,7 @@ use crate::plan::Plan;
 use crate::{missed_move, moves, restores, surroundings, twins};
 use headcount_store::disk::sim_disk::Fault;
 
-/// What can happen.
+/// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Hardship {
     /// A counter's process is killed, and starts again.
@@ -50,7 +50,7 @@ pub(crate) enum Hardship {
     QueueIsDeleted,
     /// A queue loses its content.
     QueueIsPurged,
-    /// An exchange is deleted: that for items, that for announcements, or a marker of a counter.
+    /// The items exchange, the announcements exchange or a counter's marker exchange is deleted.
     ExchangeIsDeleted,
     /// A node loses its connections to the broker.
     ConnectionsAreLost,
@@ -58,13 +58,13 @@ pub(crate) enum Hardship {
     BrokerIsCutOff,
     /// Messages from one node to another are lost for a while.
     LinkIsCut,
-    /// Messages between nodes take long, and overtake each other.
+    /// Messages between nodes are delayed and reordered.
     NetworkIsSlow,
-    /// A new counter starts. Only later do all coordinators name it.
+    /// A new counter starts before all coordinators list it.
     CounterJoins,
     /// A counter is removed for good, as `docs/operating/repairs.md` says.
     CounterIsRemoved,
-    /// A new counter takes the place of another one, which ends by itself: a partition moves.
+    /// A partition moves to a new counter, and the old counter retires.
     CounterIsReplaced,
     /// A second process of a counter starts, on a copy of its disk.
     CounterRunsTwice,
@@ -76,11 +76,12 @@ pub(crate) enum Hardship {
     BrokerNodeIsDown,
     /// Quorum queues lack a majority of their members for a while.
     QueueLacksMajority,
-    /// The only counter with a batch that a read has shown, and nobody has acknowledged, loses it.
+    /// An unacknowledged batch is visible to a read, and then the only counter with that batch
+    /// loses it.
     ShownBatchIsLost,
-    /// An operator asks a counter for a backup, whatever else happens.
+    /// An operator asks a counter for a backup, possibly during other faults.
     BackupIsTaken,
-    /// A counter is restored from a backup of it.
+    /// A counter is restored from its own backup.
     BackupIsRestored,
     /// A coordinator misses a move, and only the queue of a full counter keeps its batches.
     MoveIsMissed,
@@ -131,20 +132,20 @@ impl Hardship {
 
 /// The longest time that something stays broken, in milliseconds.
 pub(crate) const BROKEN_MS: u64 = 8_000;
-/// Operations of a disk until a fault, at most.
+/// The maximum number of disk operations before an injected fault fires.
 const OPERATIONS_MAX: u64 = 400;
-/// The least space that a full disk has, at most.
+/// The upper bound of the space drawn for a full disk.
 pub(crate) const SPACE_BYTES_MAX: u64 = 20_000;
-/// The least age of a copy of a disk that is noticed.
+/// How old a disk image must be for a rollback to be detectable.
 pub(crate) const COPY_AGE_MIN: Duration = Duration::from_secs(45);
-/// Counters at most.
+/// The maximum number of counters.
 const COUNTERS_MAX: usize = 5;
 /// How long to wait for the consequences of a fault.
 pub(crate) const NOTICED_MAX: Duration = Duration::from_secs(20);
 
 impl Hardship {
-    /// Whether nothing else may happen meanwhile: the operator follows a procedure, or a loss can
-    /// be noticed only while the other counters run.
+    /// Whether this fault must not overlap others: either the operator follows a procedure, or the
+    /// loss is detectable only while the other counters run.
     fn is_alone(self) -> bool {
         matches!(
             self,
@@ -163,9 +164,9 @@ impl Hardship {
     }
 }
 
-/// Lets the drawn hardships happen until the run is over, one after the other. Several callers let
-/// them happen at the same time.
-pub(crate) async fn befall(cluster: Arc<SimCluster>, plan: &Plan) {
+/// Injects the plan's faults one at a time until the run is over. Concurrent calls produce
+/// overlapping faults.
+pub(crate) async fn inject_faults(cluster: Arc<SimCluster>, plan: &Plan) {
     let (world, coordinators, drawn) = (&cluster.world, plan.coordinators, &plan.hardships);
     while !world.is_over() && !drawn.is_empty() {
         world.pause(plan.between_ms).await;
@@ -176,7 +177,7 @@ pub(crate) async fn befall(cluster: Arc<SimCluster>, plan: &Plan) {
             (None, Some(cluster.calm.read().await))
         };
         if world.is_over() {
-            // What was lost last may not be healed yet.
+            // The previous loss may not have been repaired yet.
             return;
         }
         let names = if hardship.is_alone() {
@@ -186,7 +187,7 @@ pub(crate) async fn befall(cluster: Arc<SimCluster>, plan: &Plan) {
         };
         let name = &names[world.below(names.len() as u64) as usize];
         let coordinator = world.below(coordinators as u64) as usize;
-        // A batch that only the lost disk has could have been shown.
+        // A lost publish could leave a visible batch only on the disk that this fault destroys.
         if hardship == Hardship::MoveIsMissed {
             cluster.broker.set_losses(0);
         }
@@ -281,8 +282,8 @@ async fn fill_disk(cluster: &SimCluster, name: &str) {
     world.tell(format_args!("{name} has space"));
 }
 
-/// Starts a counter on a disk with a wrong bit. It must refuse what is damaged, and never answer
-/// from it. Then the operator replaces the disk.
+/// Starts a counter on a disk with a flipped bit. The counter must never answer from damaged data.
+/// The operator then replaces the disk.
 async fn rot_disk(cluster: &Arc<SimCluster>, name: &str) {
     cluster.check_tasks();
     cluster.kill_counter(name, Death::Process);
@@ -307,14 +308,15 @@ async fn restore_disk(cluster: &Arc<SimCluster>, name: &str) {
 
 async fn purge_queue(cluster: &Arc<SimCluster>, name: &str) {
     let world = &cluster.world;
-    // Its queue grows.
+    // Let a backlog build up in the counter's queue.
     cluster.kill_counter(name, Death::Process);
     world.pause(BROKEN_MS).await;
     if another_has_all(cluster, name) {
         surroundings::purge_queue(cluster, name);
     }
     cluster.start_counter(name);
-    // A loss that others could prove is not noticed while they are down.
+    // Wait for the repair: the loss would go unnoticed if the next fault stopped the other
+    // counters.
     let deadline = Instant::now() + NOTICED_MAX;
     let has_batches = |other: &String| has_batches_of(cluster, name, other, None);
     let is_healed = || cluster.has_all(name) && cluster.names().iter().all(has_batches);
@@ -326,7 +328,7 @@ async fn purge_queue(cluster: &Arc<SimCluster>, name: &str) {
 async fn join_counter(cluster: &Arc<SimCluster>, coordinators: usize) {
     if cluster.names().len() < COUNTERS_MAX {
         let mut name = format!("n{}", cluster.world.below(1 << 20));
-        // Where partitions move, a name tells its age. A plain one would pass for the oldest.
+        // After a move, replica names encode their age. A plain name would count as the oldest.
         if !cluster.former.lock().is_empty() {
             name = cluster.next_replica_name(&name);
         }
@@ -371,7 +373,7 @@ async fn break_disk(cluster: &Arc<SimCluster>, name: &str, fault: Fault) {
     cluster.start_counter(name);
 }
 
-/// Ends all hardship: everything runs and is reachable.
+/// Ends all faults, so that every node runs and is reachable.
 pub(crate) async fn heal(cluster: &Arc<SimCluster>, coordinators: usize) {
     cluster.world.tell("all hardship ends");
     cluster.network.heal();

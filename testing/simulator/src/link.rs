@@ -25,7 +25,7 @@ use headcount_rpc::{
 use headcount_store::StoreReader;
 use headcount_store::disk::DiskReader;
 
-/// The longest way of a message, in milliseconds, and that in a slow network.
+/// The maximum message latency in milliseconds, for a normal and a slow network.
 const WAY_MS: u64 = 4;
 const SLOW_WAY_MS: u64 = 1_500;
 /// How long the client waits for an answer, in addition to what the counter may wait.
@@ -34,7 +34,7 @@ const ANSWER_GRACE: Duration = Duration::from_secs(1);
 /// The network between the nodes.
 #[derive(Default)]
 pub(crate) struct Network {
-    /// Which pairs of nodes cannot reach each other. A pair has a direction.
+    /// The cut links, as directed pairs of nodes.
     cut: Mutex<BTreeSet<(String, String)>>,
     is_slow: AtomicBool,
 }
@@ -49,7 +49,7 @@ impl Network {
         self.set_slow(false);
     }
 
-    /// Lets messages take long, and overtake each other, or no longer.
+    /// Turns long delays, and thus reordering, on or off.
     pub(crate) fn set_slow(&self, is_slow: bool) {
         self.is_slow.store(is_slow, Ordering::Relaxed);
     }
@@ -79,7 +79,7 @@ impl Network {
 #[derive(Clone)]
 pub(crate) struct Remote {
     pub cluster: Weak<SimCluster>,
-    /// The node that asks.
+    /// The requesting node.
     pub from: String,
     pub name: String,
     /// The number of the incarnation.
@@ -98,8 +98,8 @@ impl Remote {
         Some((cluster, running))
     }
 
-    /// Sends a request, and brings its answer back within `limit`. A dead process refuses it; a
-    /// dead machine and a cut network are silent.
+    /// Sends a request and waits up to `limit` for the answer. A dead process refuses the request;
+    /// a dead machine or a cut link causes a timeout.
     async fn call<T>(
         &self,
         limit: Duration,

@@ -1,4 +1,5 @@
-//! Which losses a cluster survives, and the loss of a batch that was shown and never acknowledged.
+//! Decides which data losses are safe to inject, and injects the loss of a visible but
+//! unacknowledged batch.
 //!
 //! Invariant: no item is lost that was acknowledged, or that an exact answer may have counted.
 
@@ -20,7 +21,7 @@ use headcount_store::StoreReader;
 /// The time for the batch to reach its queue, and for the read that shows it.
 const SHOWN_MAX: Duration = Duration::from_secs(1);
 
-/// Whether some other counter has everything that was acknowledged, so that this one may lose it.
+/// Whether another counter has all acknowledged data, so that `name` may lose its copy.
 pub(crate) fn another_has_all(cluster: &SimCluster, name: &str) -> bool {
     let names = cluster.names().into_iter();
     let mut others = names.filter(|other| other != name && cluster.may_complete_all(other));
@@ -35,7 +36,7 @@ pub(crate) fn may_lose_disk(cluster: &SimCluster, name: &str) -> bool {
     may_lose(cluster, name, None)
 }
 
-/// The same if the batches of `lost` need not survive.
+/// Like `may_lose_disk`, but the batches of the epoch `lost` need not survive.
 fn may_lose(cluster: &SimCluster, name: &str, lost: Option<Epoch>) -> bool {
     let names = cluster.names().into_iter();
     let mut others = names.filter(|other| other != name && cluster.may_complete_all(other));
@@ -51,8 +52,8 @@ fn may_lose(cluster: &SimCluster, name: &str, lost: Option<Epoch>) -> bool {
     })
 }
 
-/// Whether a counter has applied every batch that another one has, if that runs, except for those
-/// of `lost`.
+/// Whether `name` has applied all of `other`'s batches, ignoring the epoch `lost`. True if `other`
+/// is down.
 pub(crate) fn has_batches_of(
     cluster: &SimCluster,
     name: &str,

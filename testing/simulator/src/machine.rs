@@ -44,26 +44,26 @@ const STEP_MS: u64 = 200;
 /// How a process ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Death {
-    /// It is killed. What it has written can still be read.
+    /// The process is killed. Unsynced writes survive.
     Process,
-    /// Its machine loses power, with a part of what was not synced. The broker does not notice.
+    /// The machine loses power and some unsynced writes. The broker does not notice.
     Power,
     /// As `Power`, and the disk is replaced by an empty one.
     Disk,
 }
 
-/// A counter that runs.
+/// A running counter.
 #[derive(Clone)]
 pub(crate) struct RunningCounter {
     pub counter: LocalCounter<DiskReader>,
     pub store: DiskReader,
     pub life: Life,
-    /// The number of its incarnation.
+    /// The incarnation number.
     pub number: u64,
-    /// Its user at the broker.
+    /// The broker user name.
     pub client: String,
     pub supervisor: Supervisor,
-    /// Why the process must end, once it has met another one that it cannot run beside.
+    /// Receives the reason to exit when the process detects a conflicting process.
     pub conflicts: Arc<Mutex<oneshot::Receiver<String>>>,
     pub presence: Arc<Presence>,
     pub handover: Handover<DiskReader>,
@@ -75,7 +75,7 @@ pub(crate) struct RunningCounter {
 /// The process on a counter's machine. It outlives a counter that retires.
 #[derive(Clone)]
 pub(crate) struct Process {
-    /// Its user at the broker.
+    /// The broker user name.
     pub client: String,
     pub supervisor: Supervisor,
     pub retirement: AbortHandle,
@@ -85,21 +85,21 @@ pub(crate) struct Process {
 #[derive(Default)]
 pub(crate) struct Machine {
     disk: SimDisk,
-    /// Whether its disk has a fault, so that the process must end.
+    /// Whether a disk fault was injected, so that the process is expected to exit.
     is_faulty: bool,
-    /// Whether a bit of its disk has flipped, so that the process may not start, or end.
+    /// Whether a bit was flipped on the disk, so that the process is allowed to fail.
     is_rotten: bool,
-    /// Set if its store was made from a backup.
+    /// Set if the store was restored from a backup.
     restored: Option<Restored>,
     starts: u64,
-    /// The number of the change that added it.
+    /// The number of the placement change that added this counter.
     pub since: usize,
     pub process: Option<Process>,
     pub running: Option<RunningCounter>,
 }
 
 impl SimCluster {
-    /// Starts the process of a counter, unless it runs, or nothing remains of it.
+    /// Starts a counter's process, unless the counter is running or has been removed.
     pub(crate) fn start_counter(self: &Arc<Self>, name: &str) {
         let tenure = self.former.lock().get(name).copied();
         if tenure == Some(Tenure::Removed) {
@@ -139,7 +139,7 @@ impl SimCluster {
         self.world.tell(format_args!("{name} starts"));
     }
 
-    /// Opens a counter's store and checks its counts. Only a rotten store may fail.
+    /// Opens a counter's store and checks its counts. Only a store with a flipped bit may fail.
     fn open_store(&self, name: &str, disk: &SimDisk) -> Option<DiskStore> {
         disk.repair();
         let store = disk.open(SHAPE, DISK);
@@ -189,7 +189,7 @@ impl SimCluster {
             barrier_epochs: self.barrier_epochs(Epoch(self.world.random())),
             connect: self.connect(name),
         });
-        // The operator looks at the store instead of a copy of its files.
+        // Backups are empty here, because the simulated operator inspects the store directly.
         let backups = node.backups(Arc::new(|_, _| Ok(Box::new(std::iter::empty()))));
         let (handover, task) = (node.handover(), node.task);
         supervisor.spawn(Task::Counter, async {
@@ -252,7 +252,7 @@ impl SimCluster {
         self.world.tell(format_args!("{name} ends: {death:?}"));
     }
 
-    /// Stops a counter while its process goes on.
+    /// Stops a replica but leaves its process running.
     pub(crate) fn stop_replica(&self, name: &str) {
         let running = self.counters.lock().get_mut(name).and_then(|machine| {
             machine.disk.kill();
@@ -271,7 +271,7 @@ impl SimCluster {
         self.counters.lock().get(name)?.process.clone()
     }
 
-    /// A copy of the disk of a counter, which may run.
+    /// Copies the disk of a running or stopped counter.
     pub(crate) fn copy_disk(&self, name: &str) -> SimDisk {
         let machines = self.counters.lock();
         let machine = machines.get(name);
@@ -303,7 +303,7 @@ impl SimCluster {
         }
     }
 
-    /// Flips a bit of the disk of a counter that does not run, if it has a run.
+    /// Flips a bit on a stopped counter's disk, if the disk has a run file.
     pub(crate) fn rot_disk(&self, name: &str) {
         if let Some(machine) = self.counters.lock().get_mut(name) {
             machine.is_rotten = machine.disk.rot(self.world.below(u64::MAX));
@@ -351,7 +351,7 @@ impl SimCluster {
         processes.find(|process| process.number == number)
     }
 
-    /// The counter whose process is this user at the broker, while it runs.
+    /// Finds the running counter with this broker user name.
     pub(crate) fn process_of(&self, client: &str) -> Option<(String, RunningCounter)> {
         let twin = self.twin.lock().clone();
         let machines = self.counters.lock();

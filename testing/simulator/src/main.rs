@@ -75,7 +75,7 @@ struct Args {
     /// Run these named scenarios instead of drawn faults, in turn; all if none is named.
     #[arg(long, value_name = "NAME", num_args = 0.., conflicts_with_all = ["only", "quiet"])]
     scenarios: Option<Vec<Scenario>>,
-    /// Let clients also post events and read usage. A seed is another run with it.
+    /// Let clients also post events and read usage. This changes the run that a seed produces.
     #[arg(long)]
     events: bool,
     /// The same as --events, and further clients void ids, erase tenants and purge.
@@ -90,7 +90,7 @@ struct Args {
     /// Let further clients spend against hard limits, and aim further faults at the spend lock.
     #[arg(long, conflicts_with_all = ["scenarios", "quiet"])]
     spends: bool,
-    /// Let nothing happen to the clusters, to measure how fast they are simulated.
+    /// Inject no faults, to measure the speed of the simulation.
     #[arg(long)]
     quiet: bool,
     /// Go on after a seed that fails, and print only what was wrong.
@@ -102,7 +102,7 @@ struct Args {
     /// Print the product's log, down to this level.
     #[arg(long, value_name = "LEVEL")]
     log: Option<Level>,
-    /// Runs at most that make a failing seed smaller.
+    /// Maximum number of runs spent on shrinking a failing seed.
     #[arg(long, value_name = "N", default_value_t = 60)]
     shrink: usize,
     /// Print how often each message of the product's log was reached, and which never was.
@@ -116,7 +116,7 @@ impl Args {
         self.only.is_none_or(is_drawn)
     }
 
-    /// A quiet run measures speed, so it does not by default.
+    /// Whether to count branches. Off by default in a quiet run, which measures speed.
     fn counts_branches(&self) -> bool {
         !self.quiet || self.coverage
     }
@@ -146,9 +146,9 @@ impl Args {
 
 /// Seeds between two reports of progress.
 const PROGRESS: u64 = 500;
-/// Seeds that run twice, to show that they repeat exactly: one in this number.
+/// One seed in this many runs twice, to check determinism.
 const REPEATED: u64 = 20;
-/// Lines at the end of a failing seed's story of which none is left out.
+/// The number of final lines of a failing seed's trace that are printed unfiltered.
 const LAST_LINES: usize = 20;
 
 fn main() -> ExitCode {
@@ -157,7 +157,7 @@ fn main() -> ExitCode {
         println!("{why}");
         return ExitCode::FAILURE;
     }
-    // The crate `getrandom` is the simulator's own; the standard library asks the system.
+    // `getrandom` is deterministic here, so real entropy comes from the standard library.
     let base = args
         .seed_base
         .unwrap_or_else(|| RandomState::new().build_hasher().finish() >> 32);
@@ -220,7 +220,7 @@ fn report(args: &Args, seeds: u64, simulated_ms: u64, took: Duration) {
     }
 }
 
-/// Prints what the spends have reached, and returns whether that is enough.
+/// Prints the tally of spend outcomes, and returns whether the coverage is sufficient.
 fn report_spends(tally: Tally, seeds: u64) -> bool {
     print!("{tally}");
     let missing = tally.missing(seeds);
@@ -230,7 +230,7 @@ fn report_spends(tally: Tally, seeds: u64) -> bool {
     missing.is_none()
 }
 
-/// Checks what the results depend on.
+/// Checks the simulator's own preconditions before any seed runs.
 fn check_instrument() -> Result<(), String> {
     if cfg!(not(tokio_unstable)) {
         let why =
@@ -249,7 +249,7 @@ fn shorten(mut story: Vec<String>) -> Vec<String> {
     [story, last].concat()
 }
 
-/// Runs one seed. Returns its outcome, or the story of what went wrong.
+/// Runs one seed. Returns the outcome, or the trace of the failure.
 fn simulate(seed: u64, args: &Args) -> Result<Outcome, String> {
     let plan = args.plan(seed);
     let scenario = plan

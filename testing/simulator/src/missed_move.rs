@@ -1,5 +1,6 @@
-//! A coordinator sleeps through a move, and then acknowledges batches that only the older counters
-//! get (schedule 38). The one that leaves has a full disk, and one that stays loses its disk.
+//! A coordinator is paused throughout a move, and then acknowledges batches that only the older
+//! counters get (schedule 38). The leaving counter has a full disk, and a remaining counter loses
+//! its disk.
 //!
 //! Invariant: the unread queue keeps the only copy, so no answer may be exact until it is read.
 
@@ -14,15 +15,15 @@ use crate::machine::Death;
 use crate::moves::{Tenure, announce_move, begin_move};
 use headcount_store::disk::sim_disk::Fault;
 
-/// After this time, a counter takes a silent coordinator for dead.
+/// After this time, a counter considers a silent coordinator dead.
 const ASLEEP: Duration = Duration::from_secs(12);
 /// Long enough for some posts.
 const STEP: Duration = Duration::from_secs(8);
-/// Longer than a former counter waits before it ends.
+/// Longer than a replaced counter waits before retiring.
 const WATCHED: Duration = Duration::from_secs(80);
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Lets the coordinator at `coordinator` miss the move from `name`, if the cluster is healthy.
+/// Makes `coordinator` miss the move away from the counter `name`, if the cluster is healthy.
 pub(crate) async fn miss_move(
     cluster: &Arc<SimCluster>,
     name: &str,

@@ -1,6 +1,7 @@
 //! Partitions that move: a new counter takes the place of another one.
 //!
-//! Invariant: a former counter ends by itself, as its node decides, and nobody else relies on it.
+//! Invariant: a replaced counter retires when the product's own code decides to, and no other node
+//! relies on that counter.
 
 use std::convert::Infallible;
 use std::path::Path;
@@ -37,14 +38,14 @@ const DIRECTORY_MS: u64 = 4_000;
 /// As in `crates/log-amqp/src/peers/announcement.rs`.
 const LIVES_FOR: Duration = Duration::from_secs(10);
 
-/// What has become of a counter whose place another one has taken.
+/// The retirement stage of a replaced counter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Tenure {
-    /// It runs on, because others may need it.
+    /// Still running, because other counters may need its data.
     Former,
-    /// It has ended for good. Its queue may remain.
+    /// Stopped permanently. The queue may remain.
     Ended,
-    /// Nothing remains of it.
+    /// Fully removed.
     Removed,
 }
 
@@ -106,8 +107,8 @@ impl SimCluster {
         self.change_settings();
     }
 
-    /// Whether a snapshot of this counter, if it is complete, makes every other one complete. A new
-    /// one can't do that for older ones until its move has ended.
+    /// Whether a complete snapshot of this counter can make every other counter complete. A new
+    /// replica cannot complete older replicas until its move has ended.
     pub(crate) fn may_complete_all(&self, name: &str) -> bool {
         let is_older = |other: &String| is_younger_replica(name, other);
         let former = self.former.lock().clone();
@@ -119,8 +120,9 @@ impl SimCluster {
         is_senior_replica(name, all, named.len()) || !named.iter().any(is_older)
     }
 
-    /// Notes if a counter that others rely on hears a coordinator that does not name it. At its
-    /// next connection it can't prove that it has everything, and then no counter may be complete.
+    /// Records whether a live coordinator omits `name`, a counter that others rely on. After
+    /// reconnecting, such a counter cannot prove its completeness, which may leave no counter
+    /// complete.
     pub(crate) fn note_if_unnamed(&self, name: &str) {
         let Some(running) = self.running(name) else {
             return;
@@ -139,7 +141,7 @@ impl SimCluster {
         }
     }
 
-    /// Whether no counter is complete and can make the others so, not even a former one.
+    /// Whether no counter, current or replaced, is a complete source for the others.
     pub(crate) fn has_no_complete(&self) -> bool {
         let mut running = self.names_with_former().into_iter();
         !running.any(|name| {
@@ -154,13 +156,14 @@ impl SimCluster {
     }
 }
 
-/// Changes the counters of the cluster: a new one for `name`. The coordinators get the new names
-/// before or after the new counter starts: by a restart, or while they run.
+/// Replaces the counter `name` with a new one. The coordinators get the new list by a restart or a
+/// reload, before or after the new counter starts.
 pub(crate) async fn replace_counter(cluster: &Arc<SimCluster>, name: &str, coordinators: usize) {
     let world = &cluster.world;
     let number = world.below(1 << 20);
     if cluster.names().len() > 1 && world.happens(25) {
-        // A common reason for a move. It lasts until a restart, or until all hardship ends.
+        // A full disk is a common reason for a move. The fault lasts until a restart, or until all
+        // faults end.
         cluster.break_disk(name, Fault::FullCopying(world.below(SPACE_BYTES_MAX)), 1);
     }
     let next = begin_move(cluster, name, &format!("n{number}"));
@@ -172,7 +175,7 @@ pub(crate) async fn replace_counter(cluster: &Arc<SimCluster>, name: &str, coord
         0 => name_all(cluster, coordinators).await,
         way => {
             announce_move(cluster);
-            // To wait for complete counters must not be what makes a change safe.
+            // A change must be safe even if coordinators do not wait for complete counters.
             for coordinator in (0..coordinators).filter(|_| way == 1) {
                 rename_at_once(cluster, coordinator);
             }
@@ -203,7 +206,7 @@ pub(crate) fn announce_move(cluster: &SimCluster) {
         .send_replace(cluster.settings.borrow().clone());
 }
 
-/// Lets a coordinator name new counters before they are complete.
+/// Switches a coordinator to the new counters before they are complete.
 fn rename_at_once(cluster: &SimCluster, coordinator: usize) {
     let Some(running) = cluster.coordinator(coordinator) else {
         return;
@@ -220,7 +223,7 @@ fn rename_at_once(cluster: &SimCluster, coordinator: usize) {
     running.supervisor.spawn(Task::Members, rename);
 }
 
-/// The part of a coordinator's process that follows its settings.
+/// The coordinator task that applies changed settings.
 pub(crate) async fn follow_settings(
     node: Arc<CoordinatorNode>,
     parts: Parts,
@@ -235,8 +238,8 @@ pub(crate) async fn follow_settings(
     follow_changes(slice::from_ref(&*node), &parts, changes, &amqp).await
 }
 
-/// The part of a counter's process that retires it, once the settings say so. Without a `running`
-/// counter, the process has found the mark of one that has ended.
+/// The task that retires a counter once the settings replace it. `running` is `None` if the process
+/// found a retirement mark at startup.
 pub(crate) async fn retire(
     cluster: Arc<SimCluster>,
     name: CounterName,
@@ -271,7 +274,7 @@ struct Disk {
     name: CounterName,
 }
 
-/// A former counter that runs.
+/// A replaced counter that is still running.
 struct Retiring {
     running: RunningCounter,
     disk: Disk,

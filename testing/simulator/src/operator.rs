@@ -1,7 +1,7 @@
 //! The operator of a cluster: follows the manual after a loss, for a backup, and to
 //! remove a counter.
 //!
-//! Invariant: it accepts only what the coordinator's plan lists.
+//! Invariant: the operator accepts only the losses in the coordinator's plan.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -19,16 +19,16 @@ use headcount_runtime::supervisor::Supervisor;
 
 /// How long counters may heal by themselves.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// How often it looks at the counters.
+/// How often the operator polls the counters.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
-/// The limit of a plan.
+/// The timeout for computing a loss plan.
 const PLAN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest that the operator tries.
 const EFFORT_MAX: Duration = Duration::from_secs(120);
 
-/// Runs `accept-loss` while no counter is complete, and then at each coordinator that misses a
-/// batch: only the coordinator that published it may know of it. Records whether that is still to
-/// be done, because the broker loses so many messages that no plan is made in time.
+/// Runs `accept-loss` while no counter is complete, then at each coordinator that misses a batch,
+/// since only the publisher may know of that batch. Sets `is_unrepaired` if the broker loses so
+/// many messages that no plan is ready in time.
 pub(crate) async fn repair(cluster: &SimCluster, coordinators: usize) {
     let is_done = try_to_repair(cluster, coordinators).await;
     cluster.is_unrepaired.store(!is_done, Ordering::Relaxed);
@@ -88,7 +88,7 @@ async fn accept(cluster: &SimCluster, coordinator: usize) -> bool {
         delete_queues(cluster, name).await;
         return false;
     }
-    // A former counter that has ended has nothing that the others lacked then.
+    // A retired counter may stay silent: the others had all its data when it retired.
     let former = cluster.former.lock().clone();
     let has_ended = |name: &String| former.get(name) == Some(&Tenure::Ended);
     if !plan.silent.iter().all(has_ended) || !plan.not_yet.is_empty() {
@@ -110,7 +110,7 @@ async fn accept(cluster: &SimCluster, coordinator: usize) -> bool {
     false
 }
 
-/// Asks a counter for a backup. Unless it refuses, it has what was acknowledged before.
+/// Requests a backup. The counter must either refuse or have all data acknowledged so far.
 pub(crate) async fn back_up(cluster: &SimCluster, name: &str) {
     let (world, Some(running)) = (&cluster.world, cluster.running(name)) else {
         return;
@@ -135,7 +135,7 @@ pub(crate) async fn back_up(cluster: &SimCluster, name: &str) {
     }
 }
 
-/// Restarts the coordinators, one after the other. From then on they name the present counters.
+/// Restarts the coordinators one by one, with the current list of counters.
 pub(crate) async fn name_all(cluster: &SimCluster, coordinators: usize) {
     for coordinator in 0..coordinators {
         cluster.kill_coordinator(coordinator, false);

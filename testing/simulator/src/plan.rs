@@ -1,6 +1,6 @@
-//! What a seed draws before a run, and how a failing run is made smaller.
+//! The plan that a seed generates for a run, and the shrinking of failing plans.
 //!
-//! Invariant: a plan decides a run together with its seed, whatever made the plan smaller.
+//! Invariant: a plan and its seed fully determine a run, even after shrinking.
 
 use std::fmt;
 use std::time::Duration;
@@ -15,11 +15,11 @@ use crate::scenarios::Scenario;
 /// counts as gone, so some runs are longer than that.
 const WORK_S: u64 = 60;
 const LONG_WORK_S: u64 = 200;
-/// One run in this number is long.
+/// One run in this many is long.
 const LONG_RUNS: u64 = 8;
 /// How much more often some hardships happen than others.
 const OFTEN: usize = 5;
-/// The least virtual time to which a failing run is cut.
+/// The shortest virtual time to which a failing run is shrunk.
 const WORK_MIN: Duration = Duration::from_secs(5);
 /// Further room for spends, which count as waiting posts. Spends that are shed cannot race.
 const WAITING_SPENDS: usize = 4;
@@ -32,7 +32,7 @@ pub(crate) struct Plan {
     pub counters: usize,
     pub writers: usize,
     pub readers: usize,
-    /// One that is there several times happens more often than others.
+    /// The faults to draw from. Repeating an entry raises its weight.
     pub hardships: Vec<Hardship>,
     /// The longest time between two hardships, in milliseconds.
     pub between_ms: u64,
@@ -41,23 +41,23 @@ pub(crate) struct Plan {
     /// How many of a thousand publishes lose their connection.
     pub losses_per_mille: u64,
     pub work: Duration,
-    /// The nodes of the broker.
+    /// The number of broker nodes.
     pub broker_nodes: usize,
     pub queue_type: QueueType,
     /// How many posts can wait at a coordinator.
     pub waiting_posts_max: usize,
-    /// Whether clients also post events and read usage. No seed draws it, so that a seed without
-    /// events stays the run that was recorded.
+    /// Whether clients also post events and read usage. Set only by a flag, so that recorded seeds
+    /// still reproduce.
     pub has_events: bool,
-    /// Whether further clients void, erase and purge. No seed draws that either.
+    /// Whether extra clients void, erase and purge. Set only by a flag.
     pub has_deletions: bool,
-    /// Whether further clients post readings. Nor that.
+    /// Whether extra clients post readings. Set only by a flag.
     pub has_readings: bool,
-    /// Whether an operator expires readings. No seed draws this.
+    /// Whether an operator expires readings. Set only by a flag.
     pub has_expiry: bool,
-    /// Whether further clients spend, and further faults aim at the spend lock. No seed draws this.
+    /// Whether extra clients spend, and extra faults target the spend lock. Set only by a flag.
     pub has_spends: bool,
-    /// What happens instead of hardships.
+    /// A scripted scenario that replaces the random faults.
     pub scenario: Option<Scenario>,
 }
 
@@ -146,7 +146,7 @@ impl Plan {
         plan
     }
 
-    /// A cluster of the same size that nothing befalls.
+    /// The seed's plan without any faults.
     pub(crate) fn quiet(seed: u64) -> Self {
         Self {
             hardships: Vec::new(),
@@ -198,7 +198,7 @@ impl Plan {
         plans
     }
 
-    /// Makes a failing plan as small as possible, with at most `runs_max` runs. `fails` runs one.
+    /// Shrinks a failing plan in at most `runs_max` runs. `fails` runs a candidate plan.
     pub(crate) fn shrink(mut self, runs_max: usize, fails: impl Fn(&Self) -> bool) -> Self {
         let mut runs = 0;
         'smaller: loop {

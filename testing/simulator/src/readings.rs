@@ -1,7 +1,7 @@
 //! Clients that post readings, correct and void them, and read their sums and lists.
 //!
-//! Invariant: at the end every post is acknowledged, every store has the same versions and the
-//! lines and summaries of these, and every coordinator answers the one sum and list that are right.
+//! Invariant: at the end, every post is acknowledged, all stores have the same versions with
+//! matching lines and summaries, and every coordinator returns the correct sum and list.
 
 use serde_json::Value;
 use tokio::time::timeout;
@@ -96,7 +96,7 @@ async fn read(
 /// Posts again what is not acknowledged, and checks every store and coordinator.
 ///
 /// # Errors
-/// What may still change.
+/// Fails while the stores or coordinators have not converged.
 pub(crate) async fn is_settled(cluster: &SimCluster, coordinators: usize) -> Result<(), String> {
     let open = cluster.world.ledger.lock().readings.open();
     for number in open {

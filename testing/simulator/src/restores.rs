@@ -1,6 +1,6 @@
 //! A counter is restored from a backup of its own cluster, which has voided and erased since.
 //!
-//! Invariant: the backup is admitted without `--adopt`, and brings nothing back.
+//! Invariant: the backup is admitted without `--adopt`, and resurrects no deleted data.
 
 use std::sync::Arc;
 
@@ -38,7 +38,7 @@ pub(crate) async fn restore_backup(cluster: &Arc<SimCluster>, name: &str) {
     cluster.replace_disk(name, disk, Some(restored));
     world.pause(BROKEN_MS).await;
     cluster.start_counter(name);
-    // Its history is required from now on, and only this counter has it.
+    // Reads now require the restored history, so wait until the other counters have it too.
     let has_spread = |other: &String| has_batches_of(cluster, other, name, None);
     until(|| cluster.is_whole(name) && cluster.names().iter().all(has_spread)).await;
 }
@@ -58,7 +58,8 @@ fn restored_from(source: &DiskReader) -> Result<SimDisk, StoreError> {
 }
 
 impl SimCluster {
-    /// Lets the incarnation `life` of a counter with a restored store be judged, as its node does.
+    /// Sets up the admission check for incarnation `life` of a restored counter, as a real node
+    /// does.
     pub(crate) fn arrive(
         &self,
         name: &CounterName,

@@ -13,7 +13,7 @@ use crate::broker;
 use crate::broker_faults::{self, Host};
 use crate::clients;
 use crate::cluster::{BROKER, RunningCoordinator, SimCluster};
-use crate::hardship::{befall, heal};
+use crate::hardship::{heal, inject_faults};
 use crate::moves::Tenure;
 use crate::plan::Plan;
 use crate::scenarios::Scenario;
@@ -28,7 +28,7 @@ pub(crate) const HEALING_MAX: Duration = Duration::from_secs(180);
 /// Runs one plan.
 ///
 /// # Errors
-/// If the system refuses what a runtime needs.
+/// If the Tokio runtime cannot be built.
 pub(crate) fn run(plan: &Plan) -> std::io::Result<Outcome> {
     let seed = plan.seed;
     let mut builder = tokio::runtime::Builder::new_current_thread();
@@ -74,7 +74,7 @@ pub(crate) fn check_broker() -> Result<(), String> {
 struct SimHost(Node);
 
 impl SimHost {
-    /// The only one that can be reached.
+    /// Creates a broker node and makes it the only reachable one.
     fn new() -> Self {
         let node = Node::default();
         Nodes::install([(BROKER.to_owned(), node.clone())]);
@@ -140,13 +140,13 @@ async fn simulate(plan: Plan) -> Outcome {
     let readers = 0..plan.readers;
     let readers = readers.map(|client| clients::read(Arc::clone(&cluster), client, &plan));
     let hardships = 0..plan.at_once;
-    let hardships = hardships.map(|_| befall(Arc::clone(&cluster), &plan));
+    let hardships = hardships.map(|_| inject_faults(Arc::clone(&cluster), &plan));
     tokio::join!(
         work,
         futures_util::future::join_all(writers),
         futures_util::future::join_all(readers),
         futures_util::future::join_all(hardships),
-        // As a branch of its own, it would change the order of polls in every recorded seed.
+        // Nested, because another top-level branch would change the poll order of recorded seeds.
         futures_util::future::join5(
             cluster.watch_losses(),
             deletions::work(&cluster, &plan),
@@ -161,7 +161,7 @@ async fn simulate(plan: Plan) -> Outcome {
 
 async fn check_end(cluster: &Arc<SimCluster>, plan: &Plan) {
     let (world, coordinators) = (&cluster.world, plan.coordinators);
-    // After a loss the counters must agree, but no longer with what clients know.
+    // After a loss, the counters must agree with each other but may differ from the ledger.
     let is_lossy = plan.scenario.is_some_and(Scenario::loses_items);
     let asked = if is_lossy { 0 } else { coordinators };
     let check = async |modelled| {
@@ -186,7 +186,7 @@ async fn check_end(cluster: &Arc<SimCluster>, plan: &Plan) {
         heal(cluster, coordinators).await;
     }
     check(asked).await;
-    // Only now, because a cluster must recover without further batches.
+    // These checks write, so they come last: a cluster must recover without further batches.
     if plan.has_deletions && !world.has_failed() {
         settle(cluster, async || {
             deletions::rest::takes_back(cluster, coordinators).await
@@ -212,7 +212,7 @@ async fn check_end(cluster: &Arc<SimCluster>, plan: &Plan) {
     }
 }
 
-/// Waits until all is well.
+/// Waits up to `HEALING_MAX` for `is_well` to succeed.
 pub(crate) async fn settle(cluster: &SimCluster, is_well: impl AsyncFn() -> Result<(), String>) {
     let deadline = Instant::now() + HEALING_MAX;
     loop {
@@ -270,7 +270,7 @@ async fn is_settled(cluster: &SimCluster, coordinators: usize) -> Result<(), Str
     Ok(())
 }
 
-/// What every coordinator must answer exactly when all is well.
+/// The reads that every coordinator must answer exactly after recovery.
 fn last_reads(cluster: &SimCluster) -> Vec<(What, Consistency)> {
     let ledger = cluster.world.ledger.lock();
     let page = Page {

@@ -1,5 +1,5 @@
-//! Named scenarios: schedules of `docs/testing/schedules.md` that no seed draws, because they take
-//! the last copy of acknowledged items or come before a counter's first start, or that few draw.
+//! Scripted schedules from `docs/testing/schedules.md`. Random seeds reach them rarely, or never if
+//! they destroy the last copy of acknowledged items or precede a counter's first start.
 //!
 //! Invariant: steps and answers are checked as in any other run. Where items are lost, no strong
 //! read is exact until an operator has accepted the loss.
@@ -21,9 +21,10 @@ use headcount_store::disk::sim_disk::Fault;
 
 /// Long enough for some posts, and for every node to act on what has happened.
 const STEP: Duration = Duration::from_secs(8);
-/// How long a cluster is watched that must not recover by itself.
+/// How long to watch a cluster that must not recover by itself.
 const WATCHED: Duration = Duration::from_secs(90);
-/// By then a counter that starts has heard itself, and still listens for the others.
+/// After this time, a starting counter has received its own announcement but still waits for its
+/// peers.
 const STILL_LISTENS: Duration = Duration::from_secs(2);
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -59,7 +60,7 @@ pub(crate) enum Scenario {
 }
 
 impl Scenario {
-    /// The number of its counters, which are `c1`, `c2` and so on.
+    /// The number of counters, which are named `c1`, `c2` and so on.
     pub(crate) fn counters(self) -> usize {
         match self {
             Self::QueueLostBeforeStart
@@ -71,7 +72,7 @@ impl Scenario {
         }
     }
 
-    /// Whether its broker must have several nodes.
+    /// Whether the scenario needs a broker with several nodes.
     pub(crate) fn needs_nodes(self) -> bool {
         self == Self::JoinsAtLoneNode
     }
@@ -90,7 +91,7 @@ impl Scenario {
         )
     }
 
-    /// Starts the counters of a cluster whose coordinators run, and lets the schedule happen.
+    /// Starts the counters and plays the schedule. The coordinators must already be running.
     pub(crate) async fn play(self, cluster: &Arc<SimCluster>, coordinators: usize) {
         let scene = Scene {
             cluster,
@@ -207,7 +208,7 @@ impl Scene<'_> {
             let why = "the new counter has not found the node that carries the cluster";
             cluster.world.violated(why);
         }
-        // Otherwise it would have what is published there.
+        // A running counter would receive the batches published at the isolated node.
         self.kill(&new, Death::Process).await;
         self.kill_coordinators();
         self.start_coordinators().await;
@@ -217,8 +218,8 @@ impl Scene<'_> {
         self.start(&new).await;
     }
 
-    /// Lets counters empty their queues while the broker accepts no generation of theirs. Then they
-    /// lose their disks and their markers `started`.
+    /// Lets counters drain their queues while an alarm blocks the publishing of their generations,
+    /// then deletes their disks and `started` markers.
     async fn unmark_before_renewal(&self, names: &[String]) {
         names
             .iter()
@@ -236,14 +237,15 @@ impl Scene<'_> {
             let marker = format!("headcount.started.{name}");
             self.cluster.broker.delete_exchange(&marker);
         }
-        // Otherwise they would know of the batches that are lost.
+        // Running coordinators would remember the lost batches.
         self.kill_coordinators();
         self.cluster.broker.set_alarm(false);
         self.start_coordinators().await;
     }
 
-    /// Begins again on an empty broker, without the only counter that has the items. That one
-    /// crashes at random moments until it has made itself known, and then stays away for a while.
+    /// Restarts the cluster on an empty broker, without the only counter that has the items. That
+    /// counter crashes at random moments until it has announced itself, and then stays down for a
+    /// while.
     async fn bring_history_late(&self, all: &[String]) {
         let (cluster, world, (first, others)) =
             (self.cluster, &self.cluster.world, all.split_at(1));
@@ -261,7 +263,7 @@ impl Scene<'_> {
         cluster.broker.start();
         cluster.witnessed.lock().consumers.clear();
         cluster.witnessed.lock().adopters.insert(first[0].clone());
-        // Until the history has connected, nothing can know of it.
+        // No node can know of the old items until their counter has connected.
         world.set_lenient(true);
         self.start_coordinators().await;
         self.start(others).await;
@@ -276,8 +278,8 @@ impl Scene<'_> {
         sleep(4 * STEP).await;
     }
 
-    /// Replaces the first counter. Its disk fills after the new one has caught up, and before the
-    /// coordinators know of that one.
+    /// Replaces the first counter, whose disk fills after the replacement has caught up but before
+    /// the coordinators learn of the replacement.
     async fn replace_full(&self, all: &[String]) {
         let (cluster, name) = (self.cluster, &all[0]);
         self.start(all).await;
@@ -348,7 +350,8 @@ impl Scene<'_> {
         }
     }
 
-    /// Without the tenants with deletions, whose counts may fall.
+    /// The highest item count of any counter, excluding tenants with deletions, whose counts may
+    /// fall.
     fn most_items(&self) -> Option<u64> {
         let ledger = self.cluster.world.ledger.lock();
         let items = |name: &String| {

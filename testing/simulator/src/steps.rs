@@ -1,8 +1,7 @@
-//! Checks at every step, not only at answers: what a counter does at the broker, and what an answer
-//! contains.
+//! Checks each broker operation and each answer of a counter as it happens.
 //!
-//! Invariant: whatever a counter makes known is implied by what it has committed, and an answer
-//! shows only items of the batches that it covers.
+//! Invariant: everything a counter announces follows from its committed state, and an answer shows
+//! only items of the batches that it covers.
 
 use std::any::Any;
 use std::collections::{HashMap, HashSet};
@@ -25,7 +24,7 @@ use headcount_rpc::{
 };
 use headcount_store::StoreReader;
 
-/// More losses than one incarnation of a counter reports.
+/// An upper bound on the losses that one incarnation of a counter reports.
 const LOSSES_MAX: u64 = 1_000;
 
 /// The batches that were ever published. Clones of a coordinator publish several with one id.
@@ -34,9 +33,9 @@ pub(crate) struct Published(Mutex<HashMap<(Partition, Epoch), Batches>>);
 
 type Batches = Vec<Arc<Batch>>;
 
-/// What has happened since a counter was first seen not to be complete.
+/// A counter's progress since it was first seen incomplete.
 pub(crate) struct Doubt {
-    /// The snapshots that it had ingested then.
+    /// The number of snapshots ingested up to that moment.
     snapshots: u64,
     has_sent_barrier: bool,
 }
@@ -44,11 +43,11 @@ pub(crate) struct Doubt {
 /// What the checks remember of the counters.
 #[derive(Default)]
 pub(crate) struct Witnessed {
-    /// Those whose marker `started` was deleted: it is made again at their next connect.
+    /// Counters whose `started` marker was deleted. The next connect recreates the marker.
     pub unmarked: HashSet<String>,
-    /// Those that have taken a batch out of their queue at this broker.
+    /// Counters that have consumed a batch from the current broker.
     pub consumers: HashSet<String>,
-    /// Those whose store an operator has declared to be the history of the cluster.
+    /// Counters whose store an operator has adopted as the cluster's history.
     pub adopters: HashSet<String>,
     /// The accepted losses after which a counter has become complete.
     repaired: HashSet<LossId>,
@@ -62,7 +61,7 @@ pub(crate) struct CoveredItems {
 }
 
 impl CoveredItems {
-    /// What an answer shows beyond these items, if it does.
+    /// Describes anything that an answer shows beyond the covered items.
     fn excess(&self, query: &dyn Any, value: &dyn Any) -> Option<String> {
         if let Some(ContainsQuery { tenant, hash }) = query.downcast_ref()
             && let Some(Contains { counted, voided }) = value.downcast_ref()
@@ -112,7 +111,8 @@ impl CoveredItems {
                 let covered = covered.map(|(_, hashes)| hashes.len() as u64).sum::<u64>();
                 let shown = match query.measure() {
                     Measure::Distinct => usage.sightings,
-                    // Its sightings are those of all tenants. Each new id has one in the period.
+                    // Here `sightings` spans all tenants. Each new id has a sighting in the period,
+                    // so `total` is a lower bound.
                     Measure::New => usage.total,
                 };
                 (shown > covered).then(|| {
@@ -145,7 +145,7 @@ impl Published {
         of_epoch.push(Arc::new(batch));
     }
 
-    /// Makes `known` the items of the batches that are covered.
+    /// Updates `known` to the items of the covered batches.
     fn collect(&self, covered: &Requirement, known: &mut CoveredItems) {
         if !known.batches.minus(covered).is_empty() {
             *known = CoveredItems::default();
@@ -155,7 +155,7 @@ impl Published {
             let batches = all.get(&(partition, epoch)).into_iter().flatten();
             let batches = batches.filter(|batch| sequences.contains(batch.id().sequence));
             for items in batches.flat_map(|batch| batch.tenants()) {
-                // An event or a void brings its id.
+                // An event or a void also stores its id.
                 for group in [items.tenant.clone(), items.tenant.ids()] {
                     let hashes = known.items.entry(group).or_default();
                     hashes.extend(items.hashes.iter().copied());
@@ -233,7 +233,7 @@ impl SimCluster {
                 };
                 self.witnessed.lock().consumers.insert(name);
                 let id = batch.id();
-                // A disk that fails shows nothing.
+                // A failing disk cannot be checked.
                 let Ok(applied) = committed.position().get((id.partition, id.epoch)) else {
                     return Ok(());
                 };
@@ -262,8 +262,8 @@ impl SimCluster {
         }
     }
 
-    /// Checks that a counter has become complete only at a first start, by an operator's word, or
-    /// by a snapshot after a barrier that followed its loss.
+    /// Checks that a counter became complete only by a first start, an operator's decision, or a
+    /// snapshot taken after a barrier that followed the loss.
     fn check_completion(
         &self,
         name: &str,
@@ -290,7 +290,7 @@ impl SimCluster {
         let mut witnessed = self.witnessed.lock();
         let is_first_start = status.epochs == 0 && !witnessed.consumers.contains(name);
         let mut accepted = self.published.accepted(name, process.number).into_iter();
-        // Each acceptance is a reason once.
+        // Each accepted loss justifies only one completion.
         if has_caught_up || is_first_start || accepted.any(|loss| witnessed.repaired.insert(loss)) {
             Ok(())
         } else {

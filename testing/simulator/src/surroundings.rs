@@ -1,6 +1,6 @@
-//! Hardships of the surroundings of the nodes: the broker and the network.
+//! Faults of the broker and the network.
 //!
-//! Invariant: they end, except for what the broker has lost.
+//! Invariant: every fault is temporary, except for data that the broker has lost.
 
 use std::sync::Arc;
 
@@ -29,8 +29,8 @@ pub(crate) fn purge_queue(cluster: &SimCluster, name: &str) {
 }
 
 pub(crate) fn delete_exchange(cluster: &SimCluster, name: &str) {
-    // Without a generation, a counter takes a broker that lacks its marker for another one, and an
-    // operator may have to accept a loss.
+    // A counter without a generation mistakes a missing marker for a replaced broker, and an
+    // operator may then have to accept a loss.
     let generation = cluster
         .running(name)
         .and_then(|running| running.store.generation());
@@ -124,7 +124,7 @@ pub(crate) fn imported_node(cluster: &SimCluster) -> Node {
     node
 }
 
-/// Makes the definitions of a node older than its newest counter.
+/// Removes the newest counter from a broker node's definitions.
 fn forget_newest(cluster: &SimCluster, node: &Node) {
     let Some(name) = cluster.names().pop() else {
         return;
@@ -137,7 +137,7 @@ fn forget_newest(cluster: &SimCluster, node: &Node) {
     node.delete_exchange(&format!("headcount.founding.{name}"));
 }
 
-/// Takes the majority of their members from the queues of a counter, or from all queues.
+/// Removes the majority from one counter's quorum queues, or from all queues.
 pub(crate) async fn take_majority(cluster: &SimCluster, name: &str) {
     let (world, broker) = (&cluster.world, &cluster.broker);
     let whose = (!world.happens(30)).then(|| format!(".{name}"));
@@ -167,7 +167,7 @@ pub(crate) async fn forget(cluster: &Arc<SimCluster>, coordinators: usize) {
     let (copy, copied_at) = (broker.image(true), Instant::now());
     world.pause(BROKEN_MS).await;
     if world.happens(30) {
-        // A newer copy looks like the present state.
+        // A more recent image would be indistinguishable from the current state.
         sleep(COPY_AGE_MIN).await;
     }
     let names = cluster.names();
@@ -184,7 +184,7 @@ pub(crate) async fn forget(cluster: &Arc<SimCluster>, coordinators: usize) {
         broker.replace_disk(image.as_ref());
         world.tell(format_args!("the broker lost its disk, empty={is_empty}"));
         names.iter().for_each(|name| cluster.note_loss(name));
-        // To an empty store it is a new cluster, until another node says otherwise.
+        // An empty store treats this broker as a new cluster, until another node says otherwise.
         cluster.witnessed.lock().consumers.clear();
     }
     broker.start();
@@ -200,7 +200,7 @@ pub(crate) fn disconnect(cluster: &SimCluster, name: &str, coordinator: usize) {
     cluster.broker.disconnect(&client);
 }
 
-/// Holds up everything between a node and the broker.
+/// Blocks traffic between a node and the broker for a while, in one or both directions.
 pub(crate) async fn cut_off(cluster: &SimCluster, name: &str, coordinator: usize) {
     let (world, broker) = (&cluster.world, &cluster.broker);
     let client = client(cluster, name, coordinator);
@@ -266,7 +266,7 @@ pub(crate) async fn cut_link(cluster: &SimCluster, name: &str, coordinator: usiz
     cluster.network.heal();
 }
 
-/// Makes messages between nodes take long.
+/// Delays the messages between nodes.
 pub(crate) async fn slow_down(cluster: &SimCluster) {
     let world = &cluster.world;
     world.tell("the network is slow");
@@ -276,7 +276,7 @@ pub(crate) async fn slow_down(cluster: &SimCluster) {
     cluster.network.set_slow(false);
 }
 
-/// The user of a counter or of a coordinator at the broker.
+/// The broker user name of the counter or the coordinator, chosen at random.
 fn client(cluster: &SimCluster, name: &str, coordinator: usize) -> String {
     let counter = cluster.process(name).map(|process| process.client);
     let coordinator = cluster

@@ -12,14 +12,14 @@ use crate::hardship::{BROKEN_MS, NOTICED_MAX};
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Starts a second process of a counter, on a copy of its disk. It must notice the first one, and
-/// end.
+/// Starts a second process of a counter on a copy of its disk. The duplicate must detect the
+/// original and exit.
 pub(crate) async fn run_twice(cluster: &Arc<SimCluster>, name: &str) {
     let world = &cluster.world;
     if cluster.running(name).is_none() {
         return;
     }
-    // Of two that started at the same time, either may end.
+    // If both processes started at the same instant, either could exit.
     sleep(LOOK_INTERVAL).await;
     let client = format!("{name}-twin-{}", world.below(1 << 20));
     let disk = cluster.copy_disk(name);
@@ -49,8 +49,8 @@ pub(crate) async fn run_twice(cluster: &Arc<SimCluster>, name: &str) {
     twin.supervisor.kill();
 }
 
-/// Lets both coordinators continue the same epoch, until the operator restarts them. What they
-/// acknowledge counts, but answers may lack it until all counters have applied it.
+/// Makes two coordinators continue the same epoch until the operator restarts them. Their
+/// acknowledged posts count, but answers may lack those posts until all counters have applied them.
 pub(crate) async fn clone_coordinator(cluster: &SimCluster, coordinators: usize) {
     let world = &cluster.world;
     if coordinators < 2 {

@@ -1,7 +1,7 @@
-//! Answers at rest, compared with a naive model of the keys that the stores hold.
+//! Compares usage answers of the settled cluster with a naive model of the stored keys.
 //!
-//! Invariant: every store and every coordinator gives the buckets of the model, and all `new` ids
-//! plus those without a sighting are the count. `contents` compares the keys with what was posted.
+//! Invariant: every store and coordinator returns the model's buckets, and the count equals the
+//! `new` ids plus the ids without a sighting. `contents` compares the keys with the posts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ use headcount_store::disk::DiskReader;
 use headcount_store::usage::UsageOf;
 use headcount_store::{StoreError, StoreReader};
 
-/// The quarter-hour that has this number for the checker.
+/// Converts the checker's quarter-hour number to a `Quarter`.
 pub(crate) fn quarter(number: u32) -> Quarter {
     Quarter::nearest((ORIGIN_S + number * QUARTER_S).into())
 }
@@ -114,7 +114,7 @@ impl Keys {
     }
 }
 
-/// What one store answers.
+/// Runs a usage query directly on one store.
 fn scan(store: &DiskReader, usage: &checker::Usage) -> Result<Shown, StoreError> {
     let starts = usage.buckets().into_iter().map(|bucket| bucket.start);
     let boundaries = starts.chain([usage.period.end]).map(quarter);
@@ -138,7 +138,7 @@ fn scan(store: &DiskReader, usage: &checker::Usage) -> Result<Shown, StoreError>
 /// Checks every store and the first `coordinators` coordinators.
 ///
 /// # Errors
-/// What may still change, because a post with an unknown outcome is on its way.
+/// Fails while a post's outcome is unknown.
 pub(crate) async fn is_settled(cluster: &SimCluster, coordinators: usize) -> Result<(), String> {
     let tenants = clients::all_tenants(&cluster.world.ledger.lock());
     let mut common = None;

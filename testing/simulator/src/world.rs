@@ -1,7 +1,7 @@
-//! What all parts of a simulated cluster share: the random choices of its seed, virtual time, the
-//! ledger of the clients, and the history.
+//! The shared state of a run: the seeded generator, virtual time, the clients' ledger, and the
+//! trace of events (the "story").
 //!
-//! Invariant: nothing that happens in a run depends on anything but its seed.
+//! Invariant: a run depends only on its seed.
 
 use std::cell::Cell;
 use std::fmt::Display;
@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use crate::plan::Plan;
 use crate::spends::Tally;
 
-/// Events after which the story of a run forgets the older half of what clients did.
+/// The trace length at which client requests are dropped from the older half.
 const STORY_LINES_MAX: usize = 4_000;
 
 /// The wall clock at the beginning of a run, since the Unix epoch.
@@ -44,13 +44,13 @@ fn wall_clock() -> Duration {
     WALL_CLOCK + elapsed + Duration::from_secs(AHEAD_S[drawn as usize] * (seed % 2))
 }
 
-/// The virtual time of the run on this thread, as the story shows it.
+/// Formats the virtual time of this thread's run for the trace.
 pub(crate) fn now() -> String {
     let elapsed = BEGUN.get().map(|(begun, _)| begun.elapsed());
     format!("{:10.3}", elapsed.unwrap_or_default().as_secs_f64())
 }
 
-/// Whether a line of a story is a request of a client.
+/// Whether a line of the trace is a client request.
 pub(crate) fn is_of_client(line: &str) -> bool {
     matches!(
         line.split_whitespace().nth(1),
@@ -65,7 +65,7 @@ pub(crate) struct World {
     begun: Instant,
     history: Mutex<History>,
     is_over: AtomicBool,
-    /// Whether answers may lack something for now.
+    /// Whether answers are temporarily allowed to lack items.
     is_lenient: AtomicBool,
 }
 
@@ -75,7 +75,7 @@ struct History {
     digest: DefaultHasher,
     /// The last events.
     story: Vec<String>,
-    /// The events before them, without those of clients.
+    /// Older events, without client requests.
     earlier: Vec<String>,
     violation: Option<String>,
 }
@@ -83,7 +83,7 @@ struct History {
 /// The result of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Outcome {
-    /// A hash of all events. Two runs with the same seed have the same.
+    /// A hash of all events, equal for two runs of the same seed.
     pub digest: u64,
     pub story: Vec<String>,
     /// The first promise that was broken.
@@ -94,7 +94,7 @@ pub(crate) struct Outcome {
 }
 
 impl Outcome {
-    /// The result of a run that panicked. What happened before is lost with it.
+    /// The result of a run that panicked, whose trace is lost.
     pub(crate) fn panicked(plan: &Plan) -> Self {
         Self {
             digest: 0,
@@ -126,7 +126,7 @@ impl World {
         self.dice.lock().below(end)
     }
 
-    /// Whether something happens that happens in `percent` of all cases.
+    /// Returns true with a probability of `percent` in 100.
     pub(crate) fn happens(&self, percent: u64) -> bool {
         self.below(100) < percent
     }
@@ -183,7 +183,7 @@ impl World {
         self.is_over.load(Ordering::Relaxed)
     }
 
-    /// Accepts answers that lack items, or judges them again.
+    /// Sets whether answers are allowed to lack items.
     pub(crate) fn set_lenient(&self, is_lenient: bool) {
         self.is_lenient.store(is_lenient, Ordering::Relaxed);
     }
@@ -208,8 +208,8 @@ impl World {
     }
 }
 
-/// One incarnation of a node. Its tasks cannot be stopped, but nothing outside of it hears them
-/// once it is dead: every call that leaves the node waits for ever then.
+/// One incarnation of a node. A dead node's tasks cannot be stopped, so their outgoing calls block
+/// forever instead.
 #[derive(Clone, Default)]
 pub(crate) struct Life(Arc<AtomicBool>);
 

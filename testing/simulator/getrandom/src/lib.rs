@@ -1,19 +1,18 @@
-//! Random bytes that a seed decides, in place of the system's. The simulator replaces the crate
-//! `getrandom` by this one, for all code that it runs.
+//! A seeded replacement for the `getrandom` crate, used by all code that the simulator runs.
 //!
 //! Invariant: after [`seed`], a thread always draws the same numbers in the same order.
 
 use std::cell::Cell;
 use std::convert::Infallible;
 
-/// Why there are no random bytes. It never happens here.
+/// The error type. This generator never fails.
 pub type Error = Infallible;
 
 thread_local! {
     static STATE: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Restarts the numbers of this thread.
+/// Reseeds this thread's generator.
 pub fn seed(seed: u64) {
     STATE.set(seed);
 }

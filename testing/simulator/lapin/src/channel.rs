@@ -1,7 +1,7 @@
-//! Channels, and what they carry.
+//! AMQP channels and their operations.
 //!
-//! Invariant: a refusal closes the channel. A channel ends with its last handle; then its
-//! unacknowledged messages return to their queues.
+//! Invariant: a channel closes on a refusal, or when its last handle is dropped. Its unacknowledged
+//! messages are then requeued.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -71,7 +71,7 @@ impl Handle {
         wire.node.witness(&wire.client, step);
     }
 
-    /// Has the broker do an operation, and brings back its result.
+    /// Sends an operation to the broker and waits for the result.
     async fn call<T>(
         &self,
         operation: impl FnOnce(&mut Broker) -> std::result::Result<T, Refusal>,
@@ -84,7 +84,7 @@ impl Handle {
         self.answer(operation).await
     }
 
-    /// The same, for an operation that has arrived.
+    /// Executes an operation that has reached the broker, and sends the result back.
     async fn answer<T>(
         &self,
         operation: impl FnOnce(&mut Broker) -> std::result::Result<T, Refusal>,
@@ -99,8 +99,8 @@ impl Handle {
     }
 }
 
-/// Has the broker take from a queue, as soon as that has a majority of its members. It does so even
-/// if the result is dropped, while the channel is open.
+/// Runs a get or consume once the queue has a majority. Dropping the future does not cancel the
+/// operation, but closing the channel does.
 async fn take<T: Send + 'static>(
     channel: &Arc<Handle>,
     queue: ShortString,
@@ -277,7 +277,7 @@ impl Channel {
     }
 
     pub async fn basic_nack(&self, tag: u64, options: BasicNackOptions) -> Result<()> {
-        // Tag 0 is everything.
+        // Tag 0 means all outstanding deliveries.
         let tag = if tag == 0 { u64::MAX } else { tag };
         self.0.closer.0.send().await?;
         let mut broker = self.0.closer.0.node.broker();
@@ -286,7 +286,7 @@ impl Channel {
         Ok(())
     }
 
-    /// Sends a message. It is on its way even if the result is dropped.
+    /// Publishes a message. Dropping the confirm does not cancel the publish.
     pub async fn basic_publish(
         &self,
         exchange: ShortString,
@@ -346,7 +346,7 @@ impl Sent {
         let routed = self.route(id, wire.node.broker().get());
         match &routed {
             Ok((_, unconfirmed)) if !unconfirmed.is_empty() => {
-                // Otherwise it would not end with its last handle.
+                // Holding this handle would keep the channel open after the client has dropped it.
                 drop(channel);
                 wire.confirm(id, unconfirmed).await?;
             }

@@ -1,6 +1,6 @@
 //! Connections.
 //!
-//! Invariant: a connection ends with its last handle, and with it all of its channels.
+//! Invariant: dropping the last handle closes a connection and all its channels.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,7 +21,7 @@ use crate::wire::Wire;
 /// How often a client that is cut off tries to connect.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// What a client tells about itself.
+/// The client's connection properties, which the model ignores.
 #[derive(Debug, Clone, Default)]
 pub struct ConnectionProperties(());
 
@@ -32,7 +32,7 @@ impl ConnectionProperties {
     }
 }
 
-/// What client and broker agreed on.
+/// The negotiated connection parameters.
 #[derive(Debug)]
 pub struct Configuration;
 
@@ -82,7 +82,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects to the node of this host, as its user.
+    /// Connects to the broker node at the URI's host, as the URI's user.
     ///
     /// # Errors
     /// If the node is down, or there is none.
@@ -118,7 +118,7 @@ impl Connection {
         Ok(channel)
     }
 
-    /// The events of the connection, for the first caller.
+    /// The connection's events. Only the first caller receives them.
     pub fn events_listener(&self) -> impl Stream<Item = Event> + Send + 'static + use<> {
         let events = self.events.lock().take();
         stream::unfold(events, async |events| {

@@ -1,6 +1,6 @@
 //! What arrives at a client: confirms and deliveries.
 //!
-//! Invariant: deliveries of one consumer arrive in order, and its end after all of them.
+//! Invariant: a consumer's deliveries arrive in order, and before the end of its stream.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -21,10 +21,10 @@ use crate::node::{Direction, Step};
 use crate::options::BasicAckOptions;
 use crate::wire::{RETRY_PAUSE, way};
 
-/// What became of a published message.
+/// The outcome of a publish.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Confirmation {
-    /// The broker has it; or nobody has it, and it was returned.
+    /// The broker accepted the message, or returned it as unroutable.
     Ack(Option<BasicReturnMessage>),
     Nack(Option<BasicReturnMessage>),
     NotRequested,
@@ -114,7 +114,7 @@ impl Deref for Delivery {
     }
 }
 
-/// A message that was asked for.
+/// The message returned by `basic_get`.
 pub struct BasicGetMessage(Delivery);
 
 impl BasicGetMessage {
@@ -131,7 +131,7 @@ impl Deref for BasicGetMessage {
     }
 }
 
-/// The deliveries of a queue. They end when the queue is deleted, or with an error.
+/// A stream of deliveries, which ends on an error or when the queue is deleted.
 pub struct Consumer {
     channel: Arc<Handle>,
     pushed: mpsc::UnboundedReceiver<Pushed>,
@@ -174,7 +174,7 @@ impl Stream for Consumer {
             let hold = || Box::pin(sleep(RETRY_PAUSE));
             ready!(self.way.get_or_insert_with(hold).as_mut().poll(context));
             self.way = None;
-            // What was sent meanwhile arrives together with it.
+            // Messages sent in the meantime arrive together with this one.
             while let Ok(more) = self.pushed.try_recv() {
                 self.arriving.push_back(more);
             }

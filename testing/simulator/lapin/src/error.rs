@@ -29,7 +29,7 @@ impl Error {
         &self.0
     }
 
-    /// The error of everything on a connection that was lost.
+    /// The error for any operation on a lost connection.
     pub(crate) fn lost() -> Self {
         io::Error::from(io::ErrorKind::ConnectionReset).into()
     }

@@ -1,7 +1,8 @@
 //! AMQP connections to a model of RabbitMQ, in virtual time. The simulator replaces the crate
 //! `lapin` by this one, so that the log's own code runs over the model without a change.
 //!
-//! Invariant: names, types and results are those of lapin, as far as the log uses them.
+//! Invariant: the subset of the API that the AMQP log uses matches lapin in names, types and
+//! results.
 
 mod broker;
 mod channel;

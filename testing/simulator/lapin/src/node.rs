@@ -59,7 +59,8 @@ pub enum Step<'a> {
     CreatesQueue(&'a str),
 }
 
-/// Is told what each client is about to do at a node, and what it has created.
+/// A callback that observes each client operation before it runs, and each object that a client
+/// creates.
 pub type Witness = Arc<dyn Fn(&Node, &str, Step<'_>) + Send + Sync>;
 
 struct State {
@@ -67,9 +68,9 @@ struct State {
     is_up: bool,
     has_alarm: bool,
     wires: BTreeMap<ConnectionId, Arc<Wire>>,
-    /// The clients whose frames are held up, and in which direction.
+    /// The clients whose frames are blocked, with the direction.
     cut: BTreeSet<(String, Direction)>,
-    /// The clients that died without a word: the node still takes them for connected.
+    /// Dead clients whose connections the node still considers open.
     silent: BTreeSet<String>,
     losses_per_mille: u64,
     witness: Option<Witness>,
@@ -108,14 +109,14 @@ impl Node {
         self.0.lock().is_up
     }
 
-    /// Whether frames of a client are held up in a direction.
+    /// Whether a client's frames are blocked in this direction.
     pub(crate) fn is_cut(&self, client: &str, direction: Direction) -> bool {
         let state = self.0.lock();
         let is_cut = |(of, way): &(String, Direction)| of == client && *way == direction;
         state.cut.iter().any(is_cut) || state.silent.contains(client)
     }
 
-    /// Tells `witness` each step of a client before it is taken.
+    /// Installs the callback that observes client operations.
     pub fn set_witness(&self, witness: Witness) {
         self.0.lock().witness = Some(witness);
     }
@@ -175,7 +176,7 @@ impl Node {
         Ok((wire, receiver))
     }
 
-    /// Ends a connection, unless its client died without a word.
+    /// Closes a connection. If the client died silently, the broker's side stays open.
     pub(crate) fn disconnect_one(&self, wire: &Wire) {
         wire.lose();
         let mut state = self.0.lock();
@@ -184,13 +185,13 @@ impl Node {
         }
     }
 
-    /// Ends all connections of a client, also of one that died without a word.
+    /// Closes all connections of a client, including half-open ones.
     pub fn disconnect(&self, client: &str) {
         self.0.lock().silent.remove(client);
         self.disconnect_all(|wire| wire.client == client);
     }
 
-    /// Ends all connections that were made by this host.
+    /// Closes all connections that were made to this host name.
     pub fn disconnect_host(&self, host: &str) {
         self.disconnect_all(|wire| wire.host == host);
     }
@@ -222,12 +223,12 @@ impl Node {
         }
     }
 
-    /// Makes a client's connections look alive although it is gone, until it is disconnected.
+    /// Leaves a dead client's connections half-open until `disconnect` is called.
     pub fn silence(&self, client: &str) {
         self.0.lock().silent.insert(client.to_owned());
     }
 
-    /// Holds up all frames of a client in these directions, and in no others.
+    /// Blocks a client's frames in exactly these directions.
     pub fn cut(&self, client: &str, directions: &[Direction]) {
         let mut state = self.0.lock();
         state.cut.retain(|(of, _)| of != client);
@@ -279,8 +280,7 @@ impl Node {
         self.0.lock().losses_per_mille = per_mille;
     }
 
-    /// Takes the majority of their members from the quorum queues with these names, or gives it
-    /// back.
+    /// Removes or restores the majority of the quorum queues that `is_meant` selects.
     pub fn set_majority(&self, has_majority: bool, is_meant: impl Fn(&str) -> bool) {
         let mut state = self.0.lock();
         state.broker.set_majority(has_majority, is_meant);

@@ -1,7 +1,7 @@
 //! The network between a client and a broker node: one connection.
 //!
-//! Invariant: frames of one operation arrive in order, or the connection is lost. What was sent
-//! before may have arrived.
+//! Invariant: the frames of an operation arrive in order, or the connection is lost. Frames sent
+//! before the loss may have arrived.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -15,38 +15,37 @@ use crate::connection::Event;
 use crate::error::{Error, Result};
 use crate::node::{Direction, Node};
 
-/// The longest way of a frame, in milliseconds.
+/// The maximum latency of a frame, in milliseconds.
 const WAY_MAX_MS: u64 = 2;
-/// One frame in this number takes time. The others arrive as soon as everything that is ready has
-/// run, which costs the simulation less than a timer.
+/// One frame in this many is delayed. The others only yield to ready tasks, which is cheaper to
+/// simulate than a timer.
 const SLOW_FRAMES: u64 = 4;
-/// How often a frame that is held up tries to continue.
+/// The retry interval of a blocked frame.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// After this time without a majority of a queue's members, RabbitMQ gives up on who wants to
-/// consume it, and ends the connection.
+/// How long a consume waits for a queue's majority before RabbitMQ closes the connection.
 const MAJORITY_TIMEOUT: Duration = Duration::from_secs(65);
 
-/// The time that a frame takes, if it takes any.
+/// Draws a frame's delay, if any.
 pub(crate) fn way() -> Option<Sleep> {
     let is_slow = getrandom::below(SLOW_FRAMES) == 0;
     is_slow.then(|| sleep(Duration::from_millis(1 + getrandom::below(WAY_MAX_MS))))
 }
 
-/// A connection, from both ends.
+/// The connection state shared by client and broker.
 pub(crate) struct Wire {
     pub node: Node,
     pub id: ConnectionId,
     /// The host by which the client found the node.
     pub host: String,
-    /// The user who connected. Each process is a user of its own.
+    /// The broker user name, which is unique to each process.
     pub client: String,
     pub is_open: AtomicBool,
     /// Whether the broker has dropped the connection without the client's knowledge.
     pub is_expired: AtomicBool,
-    /// Whether the broker has told that it accepts no messages.
+    /// Whether the broker has sent `connection.blocked`.
     pub is_blocked: AtomicBool,
-    /// Whether it has published. An alarm stops only such connections.
+    /// Whether the connection has published. An alarm blocks only such connections.
     pub publishes: AtomicBool,
     pub events: UnboundedSender<Event>,
 }
@@ -64,7 +63,7 @@ impl Wire {
         }
     }
 
-    /// Whether frames in this direction are held up for now.
+    /// Whether frames in this direction are currently blocked.
     pub(crate) fn is_held_up(&self, direction: Direction) -> bool {
         self.is_open() && self.node.is_cut(&self.client, direction)
     }
@@ -98,7 +97,7 @@ impl Wire {
         self.check()
     }
 
-    /// Waits until all queues have a message of this channel.
+    /// Waits until every target queue has stored a message published on this channel.
     pub(crate) async fn confirm(&self, channel: ChannelId, sent: &[Unconfirmed]) -> Result<()> {
         while self.is_open() && self.node.broker().get().holds_up(sent) {
             sleep(RETRY_PAUSE).await;

@@ -1,7 +1,9 @@
-//! Clients that take back: they post, void, erase, retry late, purge, and read what they changed.
+//! Clients that exercise deletion: they post, void, erase, retry late, purge, and read their
+//! changes.
 //!
-//! Invariant: they change only tenants of their own, whose names stand between the others. So all
-//! tenants share batches, runs and pages, and the counts of the others must still never fall.
+//! Invariant: these clients change only their own tenants, whose names sort between the other
+//! tenants' names. All tenants thus share batches, runs and pages, yet the other tenants' counts
+//! must never fall.
 
 pub(crate) mod rest;
 
@@ -21,23 +23,24 @@ use headcount_checker::{Change, Dated, Dice, Habits, Item, Page, Post, Token, Wh
 
 /// The tenants that are never erased. The first has so few ids that all of them are voided.
 const KEPT_TENANTS: u64 = 2;
-/// How many ids of a tenant are in use at a time, and the seconds after which they move on by one.
+/// The size of a tenant's sliding window of ids, and the seconds between its steps.
 const IDS_AT_ONCE: u64 = 8;
 const ID_INTERVAL_S: u64 = 2;
-/// A tenant that is erased has this many ids for itself, so that a disk can be searched for them.
+/// Each tenant to be erased has a private range of this many ids, so that leftovers can be found on
+/// a disk.
 const OWN_IDS: u64 = 10_000;
 /// The longest pause between two requests of a client, in milliseconds.
 const PAUSE_MS: u64 = 600;
 /// How many of the last acknowledged changes are read with their tokens.
 const RECENT: usize = 3;
-/// The number of the reader in the story.
+/// The reader's client number in the trace.
 const READER: usize = 9;
 
 fn tenant(number: u64) -> String {
     format!("t{}-{number}", number % clients::TENANTS)
 }
 
-/// What these clients share.
+/// The state shared by the deleting clients.
 struct Clients<'c> {
     cluster: &'c SimCluster,
     coordinators: u64,
@@ -50,11 +53,11 @@ struct Memory {
     left: u64,
     sent: Vec<Change>,
     acknowledged: Vec<(Change, Token)>,
-    /// The processes of coordinators, each with a tenant whose erasure it has acknowledged.
+    /// The acknowledged erasures, as pairs of coordinator process and tenant.
     erased_by: BTreeSet<(String, String)>,
 }
 
-/// What a client learns of a change.
+/// The outcome of a change, as the client sees it.
 #[derive(Debug, PartialEq, Eq)]
 enum Reply {
     Acknowledged(String),
@@ -88,7 +91,7 @@ impl Clients<'_> {
         Item { tenant, id }
     }
 
-    /// An item of a tenant that is in use, or rarely of any.
+    /// Draws an item, usually of an active tenant.
     fn item(&self, dice: &mut Dice) -> Item {
         let next = KEPT_TENANTS + self.memory.lock().left;
         let any = dice.below(next);
@@ -103,7 +106,7 @@ impl Clients<'_> {
                 memory.left += 1;
                 Change::Erase(self.item_of(KEPT_TENANTS + memory.left - 1, dice).tenant)
             }
-            // A late retry, of anything.
+            // A late retry of any earlier change.
             1..7 if !memory.sent.is_empty() => return dice.of(&memory.sent),
             7..16 => {
                 items.truncate(2);
@@ -119,7 +122,8 @@ impl Clients<'_> {
         change
     }
 
-    /// Pauses, and chooses a coordinator; `None` if that does not run, or the run is over.
+    /// Pauses, then picks a coordinator. Returns `None` if the coordinator is down or the run is
+    /// over.
     async fn next_coordinator(&self, dice: &mut Dice) -> Option<(usize, RunningCoordinator)> {
         let (world, coordinator) = (&self.cluster.world, dice.below(self.coordinators) as usize);
         world.pause(PAUSE_MS).await;
@@ -244,7 +248,7 @@ pub(crate) async fn request(
     (!node.life.is_over()).then_some((status, json))
 }
 
-/// Sends a change to one coordinator, and tells the ledger.
+/// Sends a change to one coordinator, and records the outcome in the ledger.
 async fn send(
     cluster: &SimCluster,
     coordinator: usize,

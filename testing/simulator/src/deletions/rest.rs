@@ -1,4 +1,4 @@
-//! What a cluster with deletions must still do after it has recovered.
+//! Final checks of deletions, after the cluster has recovered.
 //!
 //! Invariant: every coordinator accepts voids and refuses the items of erased tenants, and a purge
 //! leaves none of their ids on any disk.
@@ -20,7 +20,7 @@ const PURGE_WAIT: Duration = Duration::from_secs(2);
 /// Checks all counters and the first `coordinators` coordinators.
 ///
 /// # Errors
-/// What does not hold yet.
+/// Describes a condition that does not hold yet.
 pub(crate) async fn takes_back(cluster: &SimCluster, coordinators: usize) -> Result<(), String> {
     let names = cluster.names();
     let running = |name: &String| cluster.running(name).ok_or(format!("{name} has ended"));

@@ -27,9 +27,9 @@ enum Fault {
     ShutsDown,
     /// The broker drops the lock's connection, and the holder is not told.
     LosesLock,
-    /// The same, while nothing from the holder reaches the broker. Appends arrive afterwards.
+    /// Like `LosesLock`, while the holder cannot reach the broker. Appends arrive afterwards.
     IsCutOff,
-    /// The same, while the holder's process is paused.
+    /// Like `LosesLock`, while the holder's process is paused.
     IsPaused,
     /// An operator deletes the lock's queue, and the connection stays open.
     LosesQueue,

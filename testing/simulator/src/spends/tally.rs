@@ -1,4 +1,4 @@
-//! Counts what the spends of all seeds have reached under faults.
+//! Counts the outcomes of spends under faults, across all seeds.
 //!
 //! Invariant: a simulation of enough seeds fails if its spends were too few to test the rule.
 

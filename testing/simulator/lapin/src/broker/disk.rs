@@ -1,6 +1,6 @@
 //! What a broker keeps on its disk.
 //!
-//! Invariant: a copy shares nothing with the broker that it was made of.
+//! Invariant: a disk image shares no mutable state with the original broker.
 
 use super::{Broker, Message, Queue};
 
@@ -45,8 +45,7 @@ impl Broker {
         disk
     }
 
-    /// Continues the numbers of another broker, so that none of its connections has the number of
-    /// a later one.
+    /// Continues the numbering of `other`, so that new connections never reuse an old id.
     #[must_use]
     pub(crate) fn numbered_after(mut self, other: &Self) -> Self {
         self.last_number = self.last_number.max(other.last_number);

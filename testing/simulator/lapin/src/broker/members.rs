@@ -1,7 +1,7 @@
-//! Quorum queues that lack a majority of their members: they accept everything, and do nothing.
+//! Quorum queues without a majority. Such a queue accepts operations but defers them.
 //!
-//! Invariant: what such a queue holds up takes effect in its order once there is a majority. What a
-//! client left behind that is gone since may be lost, from some point on.
+//! Invariant: deferred operations take effect in order once the majority returns. A client that has
+//! disconnected may lose a suffix of its operations.
 
 use std::collections::BTreeSet;
 
@@ -11,14 +11,14 @@ use super::{Broker, ChannelId, Message, Queue};
 pub(super) struct Outage {
     /// Without a leader, the broker does not know how many messages and consumers there are.
     pub has_leader: bool,
-    /// What it will do once it has a majority.
+    /// The operations deferred until the majority returns.
     pub held_up: Vec<HeldUp>,
 }
 
 #[derive(Clone)]
 pub(super) enum HeldUp {
     Message(ChannelId, Message),
-    /// A delivery is settled: it returns, or it was acknowledged.
+    /// A delivery was acknowledged or requeued.
     Settled {
         by: ChannelId,
         message: Message,
@@ -26,7 +26,7 @@ pub(super) enum HeldUp {
     },
 }
 
-/// A message that is not confirmed before its queue has a majority: the queue and the number.
+/// The queue name and number of a message whose confirm waits for a majority.
 pub(crate) type Unconfirmed = (String, u64);
 
 impl HeldUp {
@@ -47,7 +47,7 @@ impl Queue {
         })
     }
 
-    /// The outage after a restart: the members have the first messages that were held up.
+    /// The outage after a restart. Only a prefix of the deferred messages survives.
     pub(super) fn outage_on_disk(&self) -> Option<Outage> {
         let outage = self.outage.as_ref()?;
         let kept = getrandom::below(outage.held_up.len() as u64 + 1);
@@ -70,7 +70,7 @@ impl Broker {
         self.channels.contains_key(&id)
     }
 
-    /// Whether a queue still holds up one of these messages.
+    /// Whether any of these messages is still deferred.
     pub(crate) fn holds_up(&self, unconfirmed: &[Unconfirmed]) -> bool {
         unconfirmed.iter().any(|(name, number)| {
             let outage = self
@@ -82,8 +82,7 @@ impl Broker {
         })
     }
 
-    /// Takes the majority of their members from the quorum queues with these names, or gives it
-    /// back.
+    /// Removes or restores the majority of the quorum queues that `is_meant` selects.
     pub(crate) fn set_majority(&mut self, has_majority: bool, is_meant: impl Fn(&str) -> bool) {
         let queues = self.queues.iter_mut();
         let meant = queues.filter(|(name, queue)| queue.kind.is_quorum && is_meant(name));
@@ -108,7 +107,7 @@ impl Broker {
         let mut lost = BTreeSet::new();
         for entry in held_up {
             let client = entry.client();
-            // Clients that live send again what a new leader lacks.
+            // Only closed channels lose operations. Open ones resend to the new leader.
             if !self.channels.contains_key(&client) && getrandom::below(2) == 0 {
                 lost.insert(client);
             }

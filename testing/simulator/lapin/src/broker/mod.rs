@@ -1,8 +1,8 @@
 //! The state of a broker: exchanges, queues, consumers and messages, and what each operation does
 //! with them.
 //!
-//! Invariant: a message is ready in its queue, or unacknowledged on one channel, never both. What
-//! is not acknowledged returns to its place in the queue when its channel ends.
+//! Invariant: a message is either ready in its queue or unacknowledged on one channel. Closing a
+//! channel requeues its unacknowledged messages in their original order.
 
 mod disk;
 mod members;
@@ -24,7 +24,7 @@ pub(crate) type ChannelId = u64;
 
 #[derive(Debug, Clone)]
 struct Message {
-    /// Its place among all messages.
+    /// The broker-wide sequence number.
     number: u64,
     content: Arc<Content>,
     is_persistent: bool,
@@ -35,7 +35,7 @@ struct Message {
 pub(crate) struct QueueKind {
     pub is_durable: bool,
     pub is_auto_deleted: bool,
-    /// The connection that may use it alone. The queue ends with it.
+    /// The owner of an exclusive queue. Closing this connection deletes the queue.
     pub owner: Option<ConnectionId>,
     pub has_single_consumer: bool,
     pub is_quorum: bool,
@@ -44,16 +44,16 @@ pub(crate) struct QueueKind {
 #[derive(Default)]
 struct Queue {
     kind: QueueKind,
-    /// Which queue of this name it is.
+    /// Distinguishes this queue from earlier queues of the same name.
     life: u64,
     ready: VecDeque<Message>,
     consumers: Vec<Subscription>,
-    /// Set while it lacks a majority of its members.
+    /// Set while the queue has no majority.
     outage: Option<Outage>,
 }
 
 impl Queue {
-    /// Returns a message to its place.
+    /// Requeues a message at its original position.
     fn put_back(&mut self, mut message: Message) {
         message.is_redelivered = true;
         let is_before = |other: &Message| other.number < message.number;
@@ -79,7 +79,7 @@ struct Channel {
 /// The state of a broker.
 #[derive(Default)]
 pub(crate) struct Broker {
-    /// The queues that are bound to each exchange, and whether it is durable.
+    /// Each exchange's durability flag and bound queues.
     exchanges: BTreeMap<String, (bool, BTreeSet<String>)>,
     queues: BTreeMap<String, Queue>,
     channels: BTreeMap<ChannelId, Channel>,
@@ -251,8 +251,8 @@ impl Broker {
         Ok(())
     }
 
-    /// Puts a message into the queues that it is for. Returns whether there was any, and which of
-    /// them hold it up.
+    /// Routes a message. Returns whether any queue matched, and the queues that deferred the
+    /// message.
     pub(crate) fn publish(
         &mut self,
         by: ChannelId,
@@ -359,7 +359,7 @@ impl Broker {
                 return;
             };
             if let Some(taken) = self.take(channel, name, life, message, is_acknowledged) {
-                // If the client is gone, the message returns with the end of its channel.
+                // If the client is gone, closing its channel will requeue the message.
                 let _ = inbox.send(Pushed::Message(taken));
             }
         }

@@ -1,6 +1,7 @@
-//! What a broker tells its clients.
+//! The broker's replies and deliveries to clients.
 //!
-//! Invariant: texts begin as those of RabbitMQ 3.10 to 4, because the log reads them.
+//! Invariant: error texts have the same prefixes as in RabbitMQ 3.10 to 4, because the AMQP log
+//! parses them.
 
 use std::sync::Arc;
 
@@ -37,7 +38,7 @@ impl Refusal {
         Self(RESOURCE_LOCKED, text)
     }
 
-    /// The queue exists as one of the other type.
+    /// The queue already exists with a different type (classic or quorum).
     pub(super) fn other_type(name: &str, is_quorum: bool) -> Self {
         let (received, current) = if is_quorum {
             ("classic", "quorum")
@@ -58,7 +59,7 @@ impl Refusal {
     }
 }
 
-/// What a client published.
+/// The content of a published message.
 #[derive(Debug)]
 pub(crate) struct Content {
     pub bytes: Vec<u8>,

@@ -1,7 +1,7 @@
-//! What becomes of deliveries: they are acknowledged, or return to their queues.
+//! Acknowledgement and requeueing of deliveries.
 //!
-//! Invariant: a message returns to its place in the queue that it came from, and to no later queue
-//! of that name.
+//! Invariant: a requeued message regains its original position, and never enters a newer queue of
+//! the same name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
