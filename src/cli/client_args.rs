@@ -19,6 +19,14 @@ pub struct UrlArgs {
     pub url: String,
 }
 
+impl UrlArgs {
+    /// The URL, unless a command without `--url` would use it anyway.
+    pub(super) fn explicit_url(&self) -> Option<&str> {
+        let implied = std::env::var("HEADCOUNT_URL").unwrap_or_else(|_| default_url());
+        (self.url != implied).then_some(self.url.as_str())
+    }
+}
+
 /// The API key of a client command.
 #[derive(Debug, Clone, Args)]
 pub struct KeyArgs {

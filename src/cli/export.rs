@@ -11,6 +11,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use thiserror::Error;
 
 use super::listing::Layout;
+use super::meter_hint::MeterHint;
 use super::print::print;
 use super::retry::{Retry, RetryArgs, remedy, warn};
 use super::{KeyArgs, UrlArgs};
@@ -159,6 +160,7 @@ async fn list(
     let (mut listed, mut exact, mut missing) = (0, true, BTreeSet::new());
     // The head waits for the first page: a failure must not leave what looks like an empty list.
     let mut head = layout.head();
+    let mut has_items = false;
     loop {
         let page = match read_page(&client, &mut request, args.retry, tell).await {
             Ok(page) => page,
@@ -170,11 +172,18 @@ async fn list(
             return Ok(false);
         }
         listed += page.tenants.len() as u64;
+        has_items |= page.tenants.iter().any(|row| row.count > 0);
         exact &= page.exact;
         missing.extend(page.missing_partitions);
         request.cursor = page.next_cursor;
         if request.cursor.is_none() {
             let is_written = print(&layout.tail(exact));
+            if is_written && layout == Layout::Text && exact && listed > 0 && !has_items {
+                let meters = MeterHint::new(&client, &args.node);
+                if let Some(hint) = meters.for_prefix(args.prefix.as_deref()).await {
+                    tell(&hint);
+                }
+            }
             return verdict(exact, missing, args.consistency.as_deref()).map(|()| is_written);
         }
         progress.set_position(listed);

@@ -22,6 +22,7 @@ mod keys;
 mod listing;
 mod load;
 mod manuals;
+mod meter_hint;
 mod operator;
 mod operator_args;
 mod paths;

@@ -10,6 +10,7 @@ use std::path::Path;
 use serde::Serialize;
 use serde_json::json;
 
+use super::meter_hint::MeterHint;
 use super::print::{print, print_json};
 use super::retry::{retried, warn};
 use super::{CountArgs, HealthArgs, Purpose};
@@ -66,11 +67,22 @@ pub async fn count(args: CountArgs) -> Result<bool, ClientError> {
         return Ok(print_json(&Counts { counts, exact }) && is_as_asked);
     }
     let mut text = String::new();
-    for (row, erased) in counts {
-        let note = exactness(&row) + if erased { "\terased" } else { "" };
+    let mut empty = Vec::new();
+    for (row, erased) in &counts {
+        if row.count == 0 && row.exact && !erased {
+            empty.push(row.tenant.as_str());
+        }
+        let note = exactness(row) + if *erased { "\terased" } else { "" };
         let _ = writeln!(text, "{}\t{}{note}", row.tenant, row.count);
     }
-    Ok(print(&text) && is_as_asked)
+    if !print(&text) {
+        return Ok(false);
+    }
+    let meters = MeterHint::new(&client, &args.node);
+    if let Some(hint) = meters.for_tenants(&empty).await {
+        warn(&hint, false);
+    }
+    Ok(is_as_asked)
 }
 
 /// What follows a count in its line: nothing if it is exact.

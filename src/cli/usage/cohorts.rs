@@ -16,6 +16,7 @@ use super::cohort_table::Triangle;
 use super::ids::ERASED;
 use super::pager::verdict;
 use crate::cli::listing::{csv_field, visible};
+use crate::cli::meter_hint::MeterHint;
 use crate::cli::print::print;
 use crate::cli::retry::{retried, warn};
 use crate::cli::{KeyArgs, RetryArgs, UrlArgs};
@@ -23,8 +24,9 @@ use crate::cli::{KeyArgs, RetryArgs, UrlArgs};
 /// A row for each count, so that the columns do not depend on the period.
 const CSV_HEADER: &str = "tenant,from,to,size,later,active,exact\n";
 
-const NO_IDS: &str = "no id has its first event in this period. Items without a time are in no \
-    cohort: post to /events, or use load --time-column or add --time";
+const NO_IDS: &str = "no id has its first event in this period";
+const POST_EVENTS: &str = "Items without a time are in no cohort: post to /events, or use load \
+    --time-column or add --time";
 const NO_STEP: &str = "without --step, the period is one cohort; add one such as --step week";
 
 /// The arguments of `headcount cohorts`.
@@ -119,7 +121,11 @@ pub async fn cohorts(args: &CohortsArgs) -> Result<bool, UsageError> {
     if answer.erased {
         tell(ERASED);
     } else if is_table && answer.exact && counts.all(|count| *count == 0) {
-        tell(NO_IDS);
+        let meters = MeterHint::new(&client, &args.node).with_period(&request);
+        tell(&match meters.for_tenants(&[args.tenant.as_str()]).await {
+            Some(hint) => format!("{NO_IDS}; {hint}"),
+            None => format!("{NO_IDS}. {POST_EVENTS}"),
+        });
     } else if is_table && args.period.step.is_none() {
         tell(NO_STEP);
     }

@@ -9,10 +9,12 @@ use super::args::{UsageArgs, UsageFormat};
 use super::layout;
 use super::output::Output;
 use super::pager::{PageText, Report};
+use crate::cli::meter_hint::MeterHint;
 
-/// What a user sees who has posted only items.
-const NO_EVENTS: &str = "there are no such events in this period. Items without a time are in \
-    none: post to /events, or use load --time-column or add --time";
+const NO_EVENTS: &str = "there are no such events in this period";
+/// Advice for a user who has posted only items.
+const POST_EVENTS: &str =
+    "Items without a time are in none: post to /events, or use load --time-column or add --time";
 pub(super) const ERASED: &str = "the tenant is erased, with all its events";
 
 pub(super) struct IdReport<'a> {
@@ -96,11 +98,28 @@ impl Report for IdReport<'_> {
         }
     }
 
-    async fn hint(&self, _: &PublicClient, exact: bool) -> Option<String> {
+    async fn hint(&self, client: &PublicClient, exact: bool) -> Option<String> {
         if self.is_erased {
             return Some(ERASED.to_owned());
         }
         let is_table = self.args.format == UsageFormat::Table && !self.args.json;
-        (exact && !self.has_events && is_table).then(|| NO_EVENTS.to_owned())
+        if !exact || self.has_events || !is_table {
+            return None;
+        }
+        let list = &self.args.list;
+        // The first page may have set `to`, which the user did not ask for.
+        let period = UsageRequest {
+            to: self.args.to.clone(),
+            ..self.request.clone()
+        };
+        let meters = MeterHint::new(client, &list.node).with_period(&period);
+        let hint = match &self.args.tenant {
+            Some(tenant) => meters.for_tenants(&[tenant.as_str()]).await,
+            None => meters.for_prefix(list.prefix.as_deref()).await,
+        };
+        Some(match hint {
+            Some(hint) => format!("{NO_EVENTS}; {hint}"),
+            None => format!("{NO_EVENTS}. {POST_EVENTS}"),
+        })
     }
 }

@@ -1,0 +1,98 @@
+//! Points a user who posted readings, and then counted items or events, to `usage --meter`.
+//!
+//! Invariant: a hint never changes standard output or the exit status. The lookup of the meters is
+//! not retried, and any failure (such as an older server's 404) only omits the hint.
+
+use std::time::Duration;
+
+use headcount_client::{MeterNames, PublicClient, ReadError, UsageRequest};
+
+use super::UrlArgs;
+use super::usage::names;
+
+/// The longest time by which the lookups for a hint delay the end of a command.
+const WAIT_MAX: Duration = Duration::from_secs(2);
+/// The most tenants whose meters one command looks up.
+const LOOKUPS_MAX: usize = 3;
+
+/// Builds a hint that names meters, and a command that reads the first of them.
+pub(super) struct MeterHint<'a> {
+    client: &'a PublicClient,
+    /// The flags that the suggested command repeats, each after a space.
+    flags: String,
+}
+
+impl<'a> MeterHint<'a> {
+    pub(super) fn new(client: &'a PublicClient, node: &UrlArgs) -> Self {
+        // A URL with `@` may contain a password.
+        let url = node.explicit_url().filter(|url| !url.contains('@'));
+        let flags = flag("url", url);
+        Self { client, flags }
+    }
+
+    /// Makes the suggested command read the same period as `request`.
+    pub(super) fn with_period(mut self, request: &UsageRequest) -> Self {
+        self.flags += &flag("from", Some(&request.from));
+        self.flags += &flag("to", request.to.as_deref());
+        self.flags += &flag("tz", request.tz.as_deref());
+        self
+    }
+
+    /// The hint for the first tenant that has meters, among the first [`LOOKUPS_MAX`].
+    pub(super) async fn for_tenants(&self, tenants: &[&str]) -> Option<String> {
+        let lookups = async {
+            for tenant in tenants.iter().take(LOOKUPS_MAX) {
+                let meters = self.client.meters(tenant).await.ok()?;
+                let separator = if tenant.starts_with('-') { " --" } else { "" };
+                let selector = format!("{separator} {}", shell_word(tenant));
+                let subject = format!("the tenant {tenant:?} has");
+                if let Some(hint) = self.text(&subject, &meters, &selector) {
+                    return Some(hint);
+                }
+            }
+            None
+        };
+        tokio::time::timeout(WAIT_MAX, lookups).await.ok()?
+    }
+
+    /// The hint for the tenants whose names begin with `prefix`, or for all tenants.
+    pub(super) async fn for_prefix(&self, prefix: Option<&str>) -> Option<String> {
+        let lookup = self.client.all_meters(prefix.unwrap_or_default());
+        match tokio::time::timeout(WAIT_MAX, lookup).await.ok()? {
+            Ok(meters) | Err(ReadError::Inexact(meters)) => {
+                self.text("the tenants have", &meters, &flag("prefix", prefix))
+            }
+            Err(_) => None,
+        }
+    }
+
+    /// The command ends the line, without punctuation, so that it is easy to copy.
+    fn text(&self, subject: &str, meters: &[MeterNames], selector: &str) -> Option<String> {
+        let first = flag("meter", Some(&meters.first()?.meter));
+        let all = names(meters.iter().map(|known| &known.meter));
+        let noun = if meters.len() == 1 { "meter" } else { "meters" };
+        Some(format!(
+            "{subject} readings, which are not counted here, in the {noun} {all}. \
+             Try: headcount usage{first}{}{selector}",
+            self.flags
+        ))
+    }
+}
+
+/// Formats ` --name value` for a shell, or nothing if there is no value.
+fn flag(name: &str, value: Option<&str>) -> String {
+    value.map_or_else(String::new, |value| {
+        let separator = if value.starts_with('-') { '=' } else { ' ' };
+        format!(" --{name}{separator}{}", shell_word(value))
+    })
+}
+
+/// Quotes `text` as one word of a POSIX shell.
+fn shell_word(text: &str) -> String {
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "_-./:".contains(letter);
+    if !text.is_empty() && text.chars().all(is_plain) {
+        text.to_owned()
+    } else {
+        format!("'{}'", text.replace('\'', "'\\''"))
+    }
+}
