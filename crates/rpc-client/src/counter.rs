@@ -33,7 +33,7 @@ use crate::permits::{MOMENT, RequestPermits};
 use crate::proof::Authentication;
 use crate::query_batcher::{Batchers, Recipient};
 use headcount_client::{ClientError, cause};
-use headcount_model::{CounterName, Growth, MeterQuestion, Requirement, Shape};
+use headcount_model::{CounterName, Growth, Requirement, Shape};
 use headcount_rpc::messages::{
     CONTAINS_PATH, COUNTS_PATH, CountsAnswers, CountsGroup, ERASURE_PATH, Expired, GROWTH_PATH,
     HASHED_METERS_PATH, LIST_PATH, METERS_PATH, Message, Request, SHAPED_USAGE_PATH, SNAPSHOT_PATH,
@@ -224,10 +224,10 @@ sent_alone! {
         Shape::Plain => USAGE_PATH,
         _ => SHAPED_USAGE_PATH,
     };
-    MeterQuery, |query| match query.question.page() {
-        Some(page) if page.aggregate.is_hashed() => HASHED_METERS_PATH,
-        None if matches!(query.question, MeterQuestion::ById(..)) => HASHED_METERS_PATH,
-        _ => METERS_PATH,
+    MeterQuery, |query| if query.min_version() >= (0, 6) {
+        HASHED_METERS_PATH
+    } else {
+        METERS_PATH
     };
 }
 

@@ -20,6 +20,20 @@ pub struct MeterQuery {
 }
 
 impl MeterQuery {
+    /// The oldest release, as `(major, minor)`, whose counters can answer this query.
+    #[must_use]
+    pub fn min_version(&self) -> (u16, u16) {
+        let page = self.question.page();
+        let is_hashed = page.is_some_and(|page| page.aggregate.is_hashed());
+        if is_hashed || matches!(self.question, MeterQuestion::ById(..)) {
+            (0, 6)
+        } else if self.question.is_extended() {
+            (0, 5)
+        } else {
+            (0, 4)
+        }
+    }
+
     /// The fair-share bucket that this query's long scans are charged to.
     #[must_use]
     pub fn share(&self) -> Share {
