@@ -149,24 +149,19 @@ impl Address {
     ) -> Result<A, ForwardError> {
         let not_taken = |failure: RequestFailure| ForwardError::NotTaken(failure.detail());
         let unknown = |failure: RequestFailure| ForwardError::Unknown(failure.detail());
-        let (sent, proof, mut signed_again) = (Sent::Post(body), &self.inner.proof, 0);
-        let mut answered = loop {
+        let sent = Sent::Post(body);
+        let attempt = || async {
             let (request, exchange) = self.request(path, &sent).map_err(not_taken)?;
-            let response = match request.send().await {
-                Ok(response) => response,
-                Err(error) if error.is_connect() => {
-                    return Err(ForwardError::NotTaken(cause(&error)));
-                }
-                Err(error) => return Err(ForwardError::Unknown(cause(&error))),
-            };
-            if signed_again == SIGNED_AGAIN_MAX || !proof.learn(&response) {
-                break Answered { response, exchange };
+            match request.send().await {
+                Ok(response) => Ok(Answered { response, exchange }),
+                Err(error) if error.is_connect() => Err(ForwardError::NotTaken(cause(&error))),
+                Err(error) => Err(ForwardError::Unknown(cause(&error))),
             }
-            signed_again += 1;
         };
+        let mut answered = self.retry_on_challenge(attempt).await?;
         let status = answered.response.status();
         if !status.is_success() {
-            let failure = refusal(answered.response, proof.is_some()).await;
+            let failure = refusal(answered.response, self.inner.proof.is_some()).await;
             return Err(if status.is_client_error() {
                 not_taken(failure)
             } else {
@@ -181,16 +176,26 @@ impl Address {
 
     /// Sends an idempotent request. Returns a successful response once its head has arrived.
     async fn send(&self, path: &str, sent: Sent) -> Result<Answered, RequestFailure> {
+        let attempt = || self.send_once(path, &sent);
+        let answered = self.retry_on_challenge(attempt).await?;
+        if answered.response.status().is_success() {
+            Ok(answered)
+        } else {
+            Err(refusal(answered.response, self.inner.proof.is_some()).await)
+        }
+    }
+
+    /// Repeats `attempt` after a 401 with a usable challenge, up to [`SIGNED_AGAIN_MAX`] times.
+    /// This is safe for spends too, because a node does not process a request that it denies.
+    async fn retry_on_challenge<E, F>(&self, attempt: impl Fn() -> F) -> Result<Answered, E>
+    where
+        F: Future<Output = Result<Answered, E>>,
+    {
         let mut signed_again = 0;
         loop {
-            let answered = self.send_once(path, &sent).await?;
-            let status = answered.response.status();
-            if status.is_success() {
+            let answered = attempt().await?;
+            if signed_again == SIGNED_AGAIN_MAX || !self.inner.proof.learn(&answered.response) {
                 return Ok(answered);
-            }
-            let proof = &self.inner.proof;
-            if signed_again == SIGNED_AGAIN_MAX || !proof.learn(&answered.response) {
-                return Err(refusal(answered.response, proof.is_some()).await);
             }
             signed_again += 1;
         }
