@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 
 use super::BenchError;
+use super::report::plural;
 use super::stats::LoadStats;
 use headcount_client::{ClientError, CounterStatus, CountsRequest, PublicClient, TenantCount};
 
@@ -81,7 +82,8 @@ async fn exact_counts(
         let answer = client.counts(request).await;
         let error = match answer {
             Ok(rows) if rows.len() != request.tenants.len() => {
-                let why = format!("{} counts for {}", rows.len(), request.tenants.len());
+                let (found, expected) = (rows.len(), request.tenants.len());
+                let why = format!("{found} count{} for {expected}", plural(found as u64));
                 return Err(ClientError::Unexpected(why).into());
             }
             Ok(rows) if rows.iter().all(|row| row.exact) => return Ok(rows),
@@ -112,10 +114,11 @@ pub(super) fn compare(prefix: &str, before: &[u64], after: &[u64], stats: &LoadS
         if !(least..=most).contains(&count) {
             checked.wrong += 1;
             checked.example.get_or_insert_with(|| {
+                let s = plural(count);
                 if least == most {
-                    format!("{prefix}-t{tenant} has {count} items, not {least}")
+                    format!("{prefix}-t{tenant} has {count} item{s}, not {least}")
                 } else {
-                    format!("{prefix}-t{tenant} has {count} items, not {least} to {most}")
+                    format!("{prefix}-t{tenant} has {count} item{s}, not {least} to {most}")
                 }
             });
         }

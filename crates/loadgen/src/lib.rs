@@ -89,7 +89,7 @@ pub enum BenchError {
         waited_s: u64,
     },
     /// The check failed.
-    #[error("the counts of {wrong} of {tenants} tenants are wrong: {example}")]
+    #[error("wrong counts for {wrong} of {tenants} tenant{}: {example}", report::plural(*.tenants))]
     Wrong {
         /// Number of tenants with an impossible count.
         wrong: u64,

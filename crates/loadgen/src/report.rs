@@ -61,6 +61,11 @@ fn per_second(count: u64, seconds: f64) -> f64 {
     }
 }
 
+/// The suffix of a regular noun after `count`.
+pub(super) fn plural(count: u64) -> &'static str {
+    if count == 1 { "" } else { "s" }
+}
+
 /// A number with commas between thousands.
 fn grouped(number: u64) -> String {
     HumanCount(number).to_string()
@@ -68,6 +73,21 @@ fn grouped(number: u64) -> String {
 
 fn tenths(number: f64) -> f64 {
     (number * 10.0).round() / 10.0
+}
+
+/// The result of the check, in one sentence.
+fn check_summary(checked: &Checked) -> String {
+    const IN_DOUBT: &str = "all acknowledged items and some of those in doubt";
+    let (tenants, wrong) = (grouped(checked.tenants), grouped(checked.wrong));
+    match (checked.tenants, checked.wrong, checked.exact) {
+        (1, 0, true) => "The tenant's count is exact.".to_owned(),
+        (1, 0, false) => format!("The tenant's count includes {IN_DOUBT}."),
+        (1, _, _) => "The tenant's count is WRONG.".to_owned(),
+        (_, 0, true) => format!("The counts of all {tenants} tenants are exact."),
+        (_, 0, false) => format!("The counts of all {tenants} tenants include {IN_DOUBT}."),
+        (_, 1, _) => format!("The count of 1 of {tenants} tenants is WRONG."),
+        _ => format!("The counts of {wrong} of {tenants} tenants are WRONG."),
+    }
 }
 
 /// Seconds, rounded down to milliseconds.
@@ -144,18 +164,7 @@ impl<'a> Report<'a> {
             );
         }
         if let Some(checked) = &self.checked {
-            let tenants = grouped(checked.tenants);
-            text += &match (checked.wrong, checked.exact) {
-                (0, true) => format!("\n  The counts of all {tenants} tenants are exact.\n"),
-                (0, false) => format!(
-                    "\n  The counts of all {tenants} tenants include all acknowledged items and \
-                     some of those in doubt.\n"
-                ),
-                (wrong, _) => format!(
-                    "\n  The counts of {} of {tenants} tenants are WRONG.\n",
-                    grouped(wrong)
-                ),
-            };
+            text += &format!("\n  {}\n", check_summary(checked));
         }
         text
     }
@@ -175,11 +184,13 @@ impl<'a> Report<'a> {
             None => String::new(),
         };
         format!(
-            "{}: {what}, {:.1} s, {} connections, {} tenants ({}-t…){pace}\n\n",
+            "{}: {what}, {:.1} s, {} connection{}, {} tenant{} ({}-t…){pace}\n\n",
             self.url,
             self.seconds,
             grouped(options.connections.into()),
+            plural(options.connections.into()),
             grouped(options.tenants.into()),
+            plural(options.tenants.into()),
             self.prefix,
         )
     }
@@ -295,6 +306,21 @@ mod tests {
         assert!(text.contains("in doubt"), "{text}");
         assert!(!text.contains("refused"), "{text}");
         assert!(text.contains("all 1,000 tenants are exact"), "{text}");
+    }
+
+    #[test]
+    fn one_tenant_is_singular() {
+        let summary = |tenants, wrong| {
+            check_summary(&Checked {
+                tenants,
+                wrong,
+                exact: wrong == 0,
+                example: None,
+            })
+        };
+        assert_eq!(summary(1, 0), "The tenant's count is exact.");
+        assert_eq!(summary(3, 1), "The count of 1 of 3 tenants is WRONG.");
+        assert_eq!(summary(3, 2), "The counts of 2 of 3 tenants are WRONG.");
     }
 
     #[test]

@@ -315,7 +315,10 @@ impl Status {
     #[must_use]
     pub fn lack(&self) -> Option<String> {
         let holes = Some(self.holes).filter(|&holes| holes > 0);
-        let missing = |holes| format!("batches are missing in {holes} ranges of sequences");
+        let missing = |holes| {
+            let ranges = if holes == 1 { "range" } else { "ranges" };
+            format!("batches are missing in {holes} {ranges} of sequences")
+        };
         self.doubt.clone().or_else(|| holes.map(missing))
     }
 }
