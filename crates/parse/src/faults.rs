@@ -214,7 +214,7 @@ impl<'r> Faults<'r> {
         }
     }
 
-    /// Records warnings about a valid item: a time in .NET ticks, or an ignored time or amount.
+    /// Records warnings about a valid item: a time in .NET ticks, or a suspicious ignored field.
     #[inline]
     pub(crate) fn doubt(
         &mut self,
@@ -243,9 +243,16 @@ impl<'r> Faults<'r> {
             When::Now => true,
             When::Own(..) => false,
         });
+        // The warning about `values` covers the amounts in that field.
+        let is_covered = |name: &str| suspects.reading.is_some() && name.starts_with("values.");
+        let amount = suspects
+            .amount
+            .as_ref()
+            .filter(|suspect| !is_covered(&suspect.name));
         for (reason, field) in [
             (Reason::IGNORED_TIME, time),
-            (Reason::IGNORED_AMOUNT, suspects.amount.as_ref()),
+            (Reason::IGNORED_AMOUNT, amount),
+            (Reason::IGNORED_READING, suspects.reading.as_ref()),
         ] {
             if field.is_some() {
                 self.warn(reason, place, tenant, field);

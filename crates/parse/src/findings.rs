@@ -61,6 +61,8 @@ reasons! {
             and call it time or add time_field= to the URL.";
         IGNORED_AMOUNT "ignored-amount" "The field looks like an amount, but is ignored: an id \
             counts 1. To sum it, post to /readings.";
+        IGNORED_READING "ignored-reading" "The field belongs to a reading, but is ignored: an id \
+            counts 1. To store values, dimensions and revisions, post to /readings.";
         TICKS "ticks" "The time looks like .NET's ticks, but is read as Unix nanoseconds, in 1989 \
             or 1990. Send RFC 3339 or a Unix time.";
         MISSING_PATH "missing-path" "No reading of the post has this path of values= or \
@@ -88,7 +90,7 @@ pub struct Finding {
     pub index: usize,
     /// The first item's ignored field. Its name is arbitrary data, so only the sender may see it.
     pub field: Option<String>,
-    /// By tenant: the item count, and the ignored field if it is named like a time or an amount.
+    /// By tenant: the item count, and the ignored field if its name caused the warning.
     pub tenants: BTreeMap<String, (u64, Option<String>)>,
     /// The number of items without a valid tenant, or whose tenant is beyond the limit.
     pub others: u64,

@@ -1,4 +1,4 @@
-//! Recognises ignored fields that their sender probably means as the time or as an amount.
+//! Recognises ignored fields that are probably meant as a time, an amount or part of a reading.
 //!
 //! Invariant: these heuristics only cause warnings. They never affect what counts, or when.
 
@@ -43,8 +43,8 @@ const LIKELY_SECONDS: Range<i64> = 1_000_000_000..4_102_444_800;
 /// Minimum number of digits in a plausible textual time, such as `May 1 9:30`.
 const TIME_DIGITS_MIN: usize = 4;
 
-/// An item's ignored fields that look like a time or an amount. Boxed, because items are moved
-/// several times, and most have no such field.
+/// An item's ignored fields that look like a time, an amount or part of a reading. Boxed, because
+/// items are moved several times, and most have no such field.
 #[derive(Default)]
 pub(crate) struct Ignored<'a>(Option<Box<Suspects<'a>>>);
 
@@ -53,6 +53,7 @@ pub(crate) struct Ignored<'a>(Option<Box<Suspects<'a>>>);
 pub(crate) struct Suspects<'a> {
     pub(crate) time: Option<Suspect<'a>>,
     pub(crate) amount: Option<Suspect<'a>>,
+    pub(crate) reading: Option<Suspect<'a>>,
 }
 
 pub(crate) struct Suspect<'a> {
@@ -85,6 +86,14 @@ impl<'a> Ignored<'a> {
     }
 
     fn note_with(&mut self, name: Cow<'a, str>, json: &str, measures: &[&str]) {
+        if is_reading_field(&name, json) {
+            let kept = &mut self.0.get_or_insert_default().reading;
+            // Prefer `values`, whose loss matters most.
+            if kept.is_none() || name == "values" {
+                let (name, sign) = (name.clone(), Sign::Name);
+                *kept = Some(Suspect { name, sign });
+            }
+        }
         each_member(json, |inner, json| {
             // The outer name is arbitrary, so a nested field never matches by its whole name.
             let kind =
@@ -96,7 +105,7 @@ impl<'a> Ignored<'a> {
 
     fn keep(&mut self, kind: Option<(bool, Sign)>, name: impl FnOnce() -> Cow<'a, str>) {
         let Some((is_time, sign)) = kind else { return };
-        let Suspects { time, amount } = &mut **self.0.get_or_insert_default();
+        let Suspects { time, amount, .. } = &mut **self.0.get_or_insert_default();
         let kept = if is_time { time } else { amount };
         if kept.as_ref().is_none_or(|suspect| suspect.sign < sign) {
             *kept = Some(Suspect { name: name(), sign });
@@ -106,6 +115,17 @@ impl<'a> Ignored<'a> {
     #[inline]
     pub(crate) fn suspects(&self) -> Option<&Suspects<'a>> {
         self.0.as_deref()
+    }
+}
+
+/// Whether a field suggests that its item is a reading. `dimensions` and `revision` must have the
+/// type that a reading requires, because other records use these names for sizes and commit hashes.
+fn is_reading_field(name: &str, json: &str) -> bool {
+    match name {
+        "values" => json != "null",
+        "dimensions" => json.starts_with('{'),
+        "revision" => json.trim_matches('"').parse::<u64>().is_ok(),
+        _ => false,
     }
 }
 

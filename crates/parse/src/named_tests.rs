@@ -195,6 +195,12 @@ fn ignored_times_and_amounts_and_ticks_get_warnings() {
         (events, r#""time":638816976000000000"#, &["time"]),
         (events, r#""time":"638816976000000000""#, &["time"]),
         (events, r#""path":"/a","status":200"#, &[]),
+        (events, r#""revision":2,"values":{"tokens":5}"#, &["values"]),
+        (events, r#""values":[1],"qty":5"#, &["qty", "values"]),
+        (events, r#""dimensions": {"model":"a"}"#, &["dimensions"]),
+        (events, r#""values":null,"dimensions":"2x3""#, &[]),
+        (events, r#""revision":"9fceb02""#, &[]),
+        (items, r#""revision":2"#, &["revision"]),
         (items, r#""time":1746100800,"value":2"#, &["value", "time"]),
     ] {
         let findings = found_in(dated, &format!(r#"{{"id":1,"tenant":"a",{fields}}}"#));

@@ -19,6 +19,7 @@ mod spends;
 pub(crate) mod taking_back;
 pub(crate) mod usage;
 pub(crate) mod waiting;
+mod warnings;
 
 use reqwest::Method;
 use serde_json::json;
