@@ -59,6 +59,13 @@ impl<S: Clone + Send + Sync + 'static> RouteTable<S> {
         self.add_described(Route { needed, fast: None }, routes)
     }
 
+    /// Like [`Self::described`], for routes with different paths.
+    pub(crate) fn all_described(self, needed: Needed, routes: Vec<UtoipaMethodRouter<S>>) -> Self {
+        routes
+            .into_iter()
+            .fold(self, |table, route| table.described(needed, route))
+    }
+
     /// Adds a public route that the fast path serves too.
     pub(crate) fn fast(self, needed: Needed, fast: Fast, route: UtoipaMethodRouter<S>) -> Self {
         let fast = Some(fast);

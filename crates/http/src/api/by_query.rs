@@ -9,74 +9,112 @@
 use std::sync::Arc;
 
 use axum::extract::State;
+use axum::routing::{self, MethodRouter};
 use utoipa::IntoParams;
+use utoipa::openapi::RefOr;
+use utoipa::openapi::path::{Operation, ParameterIn};
+use utoipa_axum::router::UtoipaMethodRouter;
+use utoipa_axum::routes;
 
-use super::ids::cohorts::{CohortsAnswer, get_cohorts};
-use super::ids::items::{self, ItemAnswer};
-use super::ids::usage::{self, MeasureParams, PeriodParams, SinceParam, UsageAnswer};
-use super::metering::meters::{self, MeterResponse, MetersAnswer};
-use super::metering::reading_list::{self, ListParams, ReadingsAnswer};
-use super::metering::reading_lookup::{self, ReadingAnswer};
-use super::openapi_types::{
-    ChangeProblems, ExpiredPeriod, HeldParam, IdText, KeyProblems, ReadParams, ReadProblems,
-};
-use super::operation::erasure::{
-    self, EraseAnswer, EraseConflict, EraseParams, ReopenAnswer, ReopenConflict,
-};
+use super::ids::{cohorts, items, usage};
+use super::metering::{meters, reading_list, reading_lookup};
+use super::openapi_types::IdText;
+use super::operation::erasure;
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
 use crate::request::grant::Grant;
 use crate::request::held_tokens::HeldTokens;
-use crate::request::meter_query::{NameText, SelectionParams, TopParam};
+use crate::request::meter_query::NameText;
 use crate::request::params::{PathParams, QueryParams};
 use crate::response::Whole;
 
-/// The tenant in a query.
+type Route = UtoipaMethodRouter<Arc<App>>;
+
+/// The query parameters that replace path parameters.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Query)]
 #[expect(dead_code, reason = "used only for the OpenAPI description")]
-struct TenantQuery {
+struct NameParams {
     /// The tenant.
     #[param(inline, example = "asd")]
     tenant: super::ids::counts::TenantText,
-}
-
-/// The id in a query.
-#[derive(IntoParams)]
-#[into_params(parameter_in = Query)]
-#[expect(dead_code, reason = "used only for the OpenAPI description")]
-struct IdQuery {
     /// The item's id.
     #[param(inline, example = "5")]
     id: IdText,
-}
-
-/// The meter in a query.
-#[derive(IntoParams)]
-#[into_params(parameter_in = Query)]
-#[expect(dead_code, reason = "used only for the OpenAPI description")]
-struct MeterInQuery {
     /// The meter.
     #[param(inline, example = "cost")]
     meter: NameText,
 }
 
-/// Returns whether an item is counted, for names that a proxy would change in a path.
-///
-/// This is `GET /items/{tenant}/ids/{id}`.
-#[utoipa::path(
-    get,
-    path = "/tenant/item",
-    tag = "items",
-    params(TenantQuery, IdQuery, ReadParams),
-    responses(
-        (status = 200, description = "Whether the item is counted.", body = ItemAnswer),
-        ReadProblems,
-        KeyProblems,
-    ),
-)]
-pub(crate) async fn get_item_by_query(
+/// Declares an alias of the route of `$original`. The handler's name is the operation id.
+macro_rules! alias {
+    ($method:ident $path:literal, $handler:ident, $module:ident::$original:ident) => {
+        alias_of(
+            routes!($module::$original),
+            $path,
+            stringify!($handler),
+            routing::$method($handler),
+        )
+    };
+}
+
+/// The aliases that need the scope `read`.
+pub(super) fn reads() -> Vec<Route> {
+    vec![
+        alias!(get "/tenant/item", get_item_by_query, items::get_item),
+        alias!(get "/tenant/usage", get_usage_by_query, usage::get_usage),
+        alias!(get "/tenant/cohorts", get_cohorts_by_query, cohorts::get_cohorts),
+        alias!(get "/tenant/reading", get_reading_by_query, reading_lookup::get_reading),
+        alias!(get "/tenant/readings", get_readings_by_query, reading_list::get_readings),
+        alias!(get "/tenant/meters", get_meters_by_query, meters::get_meters),
+        alias!(get "/tenant/meter", get_meter_by_query, meters::get_meter),
+    ]
+}
+
+/// The aliases that need the scope `delete`.
+pub(super) fn erasures() -> Vec<Route> {
+    vec![
+        alias!(delete "/tenant", erase_by_query, erasure::erase_tenant),
+        alias!(post "/tenant/reopen", reopen_by_query, erasure::reopen_tenant),
+    ]
+}
+
+/// Serves `handler` at `path`, with an OpenAPI operation derived from the route `original`.
+fn alias_of(original: Route, path: &str, id: &str, handler: MethodRouter<Arc<App>>) -> Route {
+    let (schemas, mut paths, _) = original;
+    for (original_path, mut item) in std::mem::take(&mut paths.paths) {
+        for (method, operation) in [
+            ("GET", &mut item.get),
+            ("POST", &mut item.post),
+            ("DELETE", &mut item.delete),
+        ] {
+            let Some(operation) = operation else { continue };
+            operation.operation_id = Some(id.to_owned());
+            operation.description = Some(format!(
+                "This is `{method} {original_path}`, for names that a proxy would change in a path."
+            ));
+            move_names_to_query(operation);
+        }
+        paths.paths.insert(path.to_owned(), item);
+    }
+    (schemas, paths, handler)
+}
+
+/// Replaces each path parameter by the query parameter of the same name.
+fn move_names_to_query(operation: &mut Operation) {
+    let names = NameParams::into_params(|| Some(ParameterIn::Query));
+    for parameter in operation.parameters.iter_mut().flatten() {
+        if let RefOr::T(parameter) = parameter
+            && let Some(in_query) = names.iter().find(|query| query.name == parameter.name)
+            && parameter.parameter_in == ParameterIn::Path
+        {
+            parameter.clone_from(in_query);
+        }
+    }
+}
+
+async fn get_item_by_query(
     app: State<Arc<App>>,
     caller: Caller,
     grant: Grant,
@@ -86,21 +124,7 @@ pub(crate) async fn get_item_by_query(
     items::get_item(app, caller, grant, PathParams(names), query).await
 }
 
-/// Returns the usage of a tenant, for names that a proxy would change in a path.
-///
-/// This is `GET /items/{tenant}/usage`.
-#[utoipa::path(
-    get,
-    path = "/tenant/usage",
-    tag = "counts",
-    params(TenantQuery, PeriodParams, MeasureParams, ReadParams),
-    responses(
-        (status = 200, description = "The usage of the tenant.", body = UsageAnswer),
-        ReadProblems,
-        KeyProblems,
-    ),
-)]
-pub(crate) async fn get_usage_by_query(
+async fn get_usage_by_query(
     app: State<Arc<App>>,
     caller: Caller,
     grant: Grant,
@@ -109,44 +133,16 @@ pub(crate) async fn get_usage_by_query(
     usage::get_usage(app, caller, grant, PathParams(query.take("tenant")?), query).await
 }
 
-/// Returns the cohorts of a tenant, for names that a proxy would change in a path.
-///
-/// This is `GET /items/{tenant}/cohorts`.
-#[utoipa::path(
-    get,
-    path = "/tenant/cohorts",
-    tag = "counts",
-    params(TenantQuery, PeriodParams, ReadParams),
-    responses(
-        (status = 200, description = "The cohorts of the tenant.", body = CohortsAnswer),
-        ReadProblems,
-        KeyProblems,
-    ),
-)]
-pub(crate) async fn get_cohorts_by_query(
+async fn get_cohorts_by_query(
     app: State<Arc<App>>,
     caller: Caller,
     grant: Grant,
     mut query: QueryParams,
 ) -> Result<Whole, Problem> {
-    get_cohorts(app, caller, grant, PathParams(query.take("tenant")?), query).await
+    cohorts::get_cohorts(app, caller, grant, PathParams(query.take("tenant")?), query).await
 }
 
-/// Returns the effective values of a reading, for names that a proxy would change in a path.
-///
-/// This is `GET /items/{tenant}/readings/{id}`.
-#[utoipa::path(
-    get,
-    path = "/tenant/reading",
-    tag = "meters",
-    params(TenantQuery, IdQuery, ReadParams),
-    responses(
-        (status = 200, description = "The effective values.", body = ReadingAnswer),
-        ReadProblems,
-        KeyProblems,
-    ),
-)]
-pub(crate) async fn get_reading_by_query(
+async fn get_reading_by_query(
     app: State<Arc<App>>,
     caller: Caller,
     grant: Grant,
@@ -156,22 +152,7 @@ pub(crate) async fn get_reading_by_query(
     reading_lookup::get_reading(app, caller, grant, PathParams(names), query).await
 }
 
-/// Lists the readings of a tenant, for names that a proxy would change in a path.
-///
-/// This is `GET /items/{tenant}/readings`.
-#[utoipa::path(
-    get,
-    path = "/tenant/readings",
-    tag = "meters",
-    params(TenantQuery, ListParams, ReadParams),
-    responses(
-        (status = 200, description = "A page of the tenant's readings.", body = ReadingsAnswer),
-        ReadProblems,
-        ExpiredPeriod,
-        KeyProblems,
-    ),
-)]
-pub(crate) async fn get_readings_by_query(
+async fn get_readings_by_query(
     app: State<Arc<App>>,
     caller: Caller,
     grant: Grant,
@@ -180,21 +161,7 @@ pub(crate) async fn get_readings_by_query(
     reading_list::get_readings(app, caller, grant, PathParams(query.take("tenant")?), query).await
 }
 
-/// Lists the meters of a tenant, for names that a proxy would change in a path.
-///
-/// This is `GET /items/{tenant}/meters`.
-#[utoipa::path(
-    get,
-    path = "/tenant/meters",
-    tag = "meters",
-    params(TenantQuery, ReadParams),
-    responses(
-        (status = 200, description = "The meters of the tenant.", body = MetersAnswer),
-        ReadProblems,
-        KeyProblems,
-    ),
-)]
-pub(crate) async fn get_meters_by_query(
+async fn get_meters_by_query(
     app: State<Arc<App>>,
     caller: Caller,
     grant: Grant,
@@ -204,24 +171,7 @@ pub(crate) async fn get_meters_by_query(
     meters::get_meters(app, caller, grant, PathParams(names), query).await
 }
 
-/// Returns a meter of a tenant, for names that a proxy would change in a path.
-///
-/// This is `GET /items/{tenant}/meters/{meter}`.
-#[utoipa::path(
-    get,
-    path = "/tenant/meter",
-    tag = "meters",
-    params(
-        TenantQuery, MeterInQuery, PeriodParams, SelectionParams, ReadParams, TopParam, SinceParam,
-    ),
-    responses(
-        (status = 200, description = "The meter of the tenant.", body = MeterResponse),
-        ReadProblems,
-        ExpiredPeriod,
-        KeyProblems,
-    ),
-)]
-pub(crate) async fn get_meter_by_query(
+async fn get_meter_by_query(
     app: State<Arc<App>>,
     caller: Caller,
     grant: Grant,
@@ -231,22 +181,7 @@ pub(crate) async fn get_meter_by_query(
     meters::get_meter(app, caller, grant, PathParams(names), query).await
 }
 
-/// Erases a tenant, for names that a proxy would change in a path.
-///
-/// This is `DELETE /tenants/{tenant}`.
-#[utoipa::path(
-    delete,
-    path = "/tenant",
-    tag = "taking back",
-    params(TenantQuery, EraseParams, HeldParam),
-    responses(
-        (status = 200, description = "The tenant's state.", body = EraseAnswer),
-        EraseConflict,
-        ChangeProblems,
-        KeyProblems,
-    ),
-)]
-pub(crate) async fn erase_by_query(
+async fn erase_by_query(
     app: State<Arc<App>>,
     grant: Grant,
     earlier: HeldTokens,
@@ -262,22 +197,7 @@ pub(crate) async fn erase_by_query(
     .await
 }
 
-/// Reopens an erased tenant, for names that a proxy would change in a path.
-///
-/// This is `POST /tenants/{tenant}/reopen`.
-#[utoipa::path(
-    post,
-    path = "/tenant/reopen",
-    tag = "taking back",
-    params(TenantQuery),
-    responses(
-        (status = 200, description = "The tenant accepts items.", body = ReopenAnswer),
-        ReopenConflict,
-        ChangeProblems,
-        KeyProblems,
-    ),
-)]
-pub(crate) async fn reopen_by_query(
+async fn reopen_by_query(
     app: State<Arc<App>>,
     grant: Grant,
     mut query: QueryParams,
