@@ -239,8 +239,8 @@ fn flush_in_memory(
     unflushed.image.write(&memory, of_checkpoint)?;
     entries.push(written(BackupFile::Checkpoint(of_checkpoint)));
     manifest.commit = unflushed.image.commit;
-    manifest.horizon = unflushed.image.committed.horizon();
-    manifest.set_checkpoint(of_checkpoint, false);
+    let horizon = unflushed.image.committed.horizon();
+    manifest.set_checkpoint(of_checkpoint, horizon, false);
     Ok(entries)
 }
 

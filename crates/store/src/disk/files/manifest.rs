@@ -196,9 +196,10 @@ impl Manifest {
         }
     }
 
-    /// Names a new checkpoint, and the file of epochs with its number if one was written.
-    pub(crate) fn set_checkpoint(&mut self, number: u64, has_new_epochs: bool) {
+    /// Records a new checkpoint and its horizon. A new file of epochs has the same number.
+    pub(crate) fn set_checkpoint(&mut self, number: u64, horizon: Horizon, has_new_epochs: bool) {
         self.checkpoint = number;
+        self.horizon = horizon;
         if has_new_epochs {
             self.epochs = number;
         }

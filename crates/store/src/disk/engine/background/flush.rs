@@ -183,9 +183,9 @@ fn write(
     let (bytes, spill) = shared.write_checkpoint(&flush.image, of_checkpoint)?;
     let _manifest = shared.change_manifest(|next| {
         next.commit = flush.image.commit;
-        next.set_checkpoint(of_checkpoint, spill.is_some());
+        let horizon = flush.image.committed.horizon();
+        next.set_checkpoint(of_checkpoint, horizon, spill.is_some());
         next.first_segment = flush.next_segment;
-        next.horizon = flush.image.committed.horizon();
         next.runs.extend(run.as_deref().map(RunEntry::from));
     })?;
     shared.change_version(|next| {

@@ -180,7 +180,7 @@ fn convert(
     Journal::create(files, segment, store.commit + 1, ahead_bytes, None)?;
     let runs = (run.keys > 0).then(|| RunEntry::from(&run));
     let written = shared.change_manifest(|next| {
-        next.set_checkpoint(checkpoint, spill.is_some());
+        next.set_checkpoint(checkpoint, committed.horizon(), spill.is_some());
         next.runs.extend(runs);
     });
     written.map(drop)

@@ -275,7 +275,7 @@ impl DiskStore {
             return Err(StoreError::Poisoned);
         }
         let manifest = shared.change_manifest(|next| {
-            next.set_checkpoint(number, spill.is_some());
+            next.set_checkpoint(number, committed.horizon(), spill.is_some());
             if let Some(run) = run.as_deref() {
                 next.runs.push(run.into());
                 next.allow(run.first_kind());
@@ -284,7 +284,6 @@ impl DiskStore {
                 next.allow(GroupKind::Readings);
                 next.has_extended |= committed.has_extended;
             }
-            next.horizon = committed.horizon();
         })?;
         self.check_dir()?;
         let replaced = {

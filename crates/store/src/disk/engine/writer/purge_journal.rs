@@ -105,9 +105,9 @@ impl DiskStore {
         next.ahead_bytes = ahead_bytes;
         let changed = shared.change_manifest(|next| {
             next.commit = self.commit;
-            next.set_checkpoint(of_checkpoint, spill.is_some());
+            let horizon = unflushed.image.committed.horizon();
+            next.set_checkpoint(of_checkpoint, horizon, spill.is_some());
             next.first_segment = segment;
-            next.horizon = unflushed.image.committed.horizon();
             next.runs.extend(run.as_ref().map(RunEntry::from));
         });
         if changed.as_ref().is_err_and(StoreError::is_full) {
