@@ -33,11 +33,17 @@ use headcount_coordinator::spend::{Decided, Spend, Verdict};
 use headcount_parse::Findings;
 use headcount_telemetry as telemetry;
 
+// The values of the label `outcome`.
+const ADMITTED: &str = "admitted";
+const REPEAT: &str = "repeat";
+const REFUSED: &str = "refused";
+const ID_USED: &str = "id_used";
+const EXPIRED: &str = "expired";
+const FAILED: &str = "failed";
+
 /// The route. Also makes its metric appear with 0.
 pub(super) fn route() -> UtoipaMethodRouter<Arc<App>> {
-    for outcome in [
-        "admitted", "repeat", "refused", "id_used", "expired", "failed",
-    ] {
+    for outcome in [ADMITTED, REPEAT, REFUSED, ID_USED, EXPIRED, FAILED] {
         metrics::counter!(telemetry::SPENDS, "outcome" => outcome).increment(0);
     }
     routes!(post_spend)
@@ -46,12 +52,12 @@ pub(super) fn route() -> UtoipaMethodRouter<Arc<App>> {
 /// The label of a spend in the metric.
 fn outcome(decided: &Result<Decided, Problem>) -> &'static str {
     match decided.as_ref().map(|decided| decided.decision.verdict) {
-        Ok(Verdict::Admitted) => "admitted",
-        Ok(Verdict::Repeat) => "repeat",
-        Ok(Verdict::Refused) => "refused",
-        Ok(Verdict::IdUsed) => "id_used",
-        Err(problem) if problem.expired_before().is_some() => "expired",
-        Err(_) => "failed",
+        Ok(Verdict::Admitted) => ADMITTED,
+        Ok(Verdict::Repeat) => REPEAT,
+        Ok(Verdict::Refused) => REFUSED,
+        Ok(Verdict::IdUsed) => ID_USED,
+        Err(problem) if problem.expired_before().is_some() => EXPIRED,
+        Err(_) => FAILED,
     }
 }
 
