@@ -187,10 +187,11 @@ struct Collector<'a> {
 impl Collector<'_> {
     fn add(&mut self, tenant: String, outcome: Outcome) -> Result<(), Error> {
         self.tenants_left -= 1;
-        (self.on_event)(Event::Stage(&format!(
-            "{} tenants to go",
-            self.tenants_left
-        )));
+        let stage = match self.tenants_left {
+            1 => "1 tenant to go".to_owned(),
+            left => format!("{left} tenants to go"),
+        };
+        (self.on_event)(Event::Stage(&stage));
         match outcome {
             Outcome::Drafted { is_busy: true, .. } if self.is_last_read => {
                 return Err(Error::Busy(tenant));

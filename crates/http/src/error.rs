@@ -255,8 +255,8 @@ impl Problem {
         match error {
             WriteError::OlderCounter(_) | WriteError::FormatUnknown => error.into(),
             WriteError::DiskFull => Self::disk_full(format!(
-                "Nothing was changed: {error}. Free some space, or purge erased tenants, then \
-                 resend the request."
+                "This attempt was refused: {error}. Free some space, or purge erased tenants, \
+                 then resend the request."
             )),
             WriteError::PartlyRejected => Self::outcome_unknown(format!(
                 "{detail} GET /readyz tells whether a partition has no room; a purge may free some."
@@ -324,7 +324,8 @@ impl From<ParseError> for Problem {
             },
             ParseError::NoRoom => Self::bodies_in_flight(),
             ParseError::TooMany(items_max) => Self::too_many_items(format!(
-                "A request may have at most {items_max} items. Send several requests."
+                "A request may have at most {items_max} item{}. Send several requests.",
+                if items_max == 1 { "" } else { "s" }
             )),
         }
     }

@@ -51,7 +51,7 @@ pub enum ParseError {
         detail: String,
     },
     /// Some items are invalid: the errors of the first [`INVALID_ITEMS_MAX`] invalid items.
-    #[error("the items have {} errors", .0.len())]
+    #[error("the items have {} error{}", .0.len(), if .0.len() == 1 { "" } else { "s" })]
     Invalid(Vec<ItemError>),
     /// There are more items than allowed.
     #[error("the body has more than {0} items")]

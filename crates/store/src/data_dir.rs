@@ -19,6 +19,7 @@ use crate::fs::dir_lock::{DirLock, LOCK, SharedHold};
 use crate::fs::open_dir::{Access, OpenDir};
 use crate::fs::vfs::{DiskFile, Files, TEMPORARY};
 use crate::util::bytes::{Format, append_checksum};
+use crate::util::plural::counted;
 
 /// The name of the only counter of `serve`. Counters behind a broker must not use this name.
 pub const LOCAL_COUNTER: &str = "local";
@@ -355,7 +356,8 @@ impl Identity {
         }
         if self.partitioning != expected.partitioning {
             let (its, ours) = (self.partitioning.count(), expected.partitioning.count());
-            let detail = format!("was created for {its} partitions, not for {ours}");
+            let its = counted(its, "partition", "partitions");
+            let detail = format!("was created for {its}, not for {ours}");
             return Err(foreign(path, detail));
         }
         Ok(())

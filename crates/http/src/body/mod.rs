@@ -113,7 +113,7 @@ impl Bodies {
     fn too_slow(&self) -> Problem {
         let seconds = self.limits.body_timeout.as_secs_f64();
         Problem::request_timeout(format!(
-            "The whole body must arrive within {seconds} seconds, and a large one without long \
+            "The whole body must arrive within {seconds} s, and a large one without long \
              pauses. Send it faster, or split the items into several requests."
         ))
     }

@@ -63,7 +63,8 @@ pub(super) fn peek(
             {
                 Err(ReadError::Stopped) if problem == Problem::Unclosed => {
                     let lines = line_ends(&input.buffered()[offset..]);
-                    let why = format!("a quote is still open, so {lines} lines are not loaded");
+                    let subject = if lines == 1 { "line is" } else { "lines are" };
+                    let why = format!("a quote is still open, so {lines} {subject} not loaded");
                     return Err(ReadError::Line(record.line, why));
                 }
                 extended => extended?,

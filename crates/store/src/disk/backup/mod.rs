@@ -61,6 +61,7 @@ use thiserror::Error;
 
 use crate::StoreError;
 use crate::util::bytes::layout;
+use crate::util::plural::counted;
 
 const MAGIC: [u8; 4] = *b"HCBK";
 const VERSION: u32 = 1;
@@ -210,7 +211,10 @@ pub enum BackupError {
     #[error("the store lost batches while the backup was made; run the command again")]
     NotComplete,
     /// A recount found other numbers than the store had.
-    #[error("the recount of the backup found wrong counts for {0} tenants")]
+    #[error(
+        "the recount of the backup found wrong counts for {}",
+        counted(.0, "tenant", "tenants")
+    )]
     Miscounted(u64),
     /// A file could not be read or written.
     #[error("{0}{remedy}", remedy = .0.remedy())]

@@ -28,6 +28,7 @@ use crate::fs::open_dir::{Access, OpenDir};
 use crate::fs::vfs::{Files, TEMPORARY};
 use crate::state::checkpoint::{self, Image};
 use crate::state::key_totals::KeyTotals;
+use crate::util::plural::counted;
 use crate::{CommittedState, Key, StoreError, StoreShape};
 use headcount_model::{GroupName, ItemHash};
 
@@ -161,9 +162,13 @@ fn read(
     manifest.refuse_former(&**files)?;
     if manifest.partitioning != shape.partitioning {
         let (its, ours) = (manifest.partitioning.count(), shape.partitioning.count());
+        let (its, ours) = (
+            counted(its, "partition", "partitions"),
+            counted(ours, "is", "are"),
+        );
         return Err(StoreError::Foreign {
             path: files.dir_path().to_owned(),
-            detail: format!("the store has {its} partitions, but {ours} are configured"),
+            detail: format!("the store has {its}, but {ours} configured"),
         });
     }
     let (runs, filters, committed) = read_files(files, &manifest, options, filter_bytes_max)?;

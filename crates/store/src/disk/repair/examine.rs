@@ -22,6 +22,7 @@ use crate::fs::vfs::Files;
 use crate::state::checkpoint;
 use crate::state::epoch_file::EpochFile;
 use crate::util::hash::{STORED_SEEDS, name_hash};
+use crate::util::plural::counted;
 use headcount_model::{GroupKind, GroupName, ItemHash};
 
 /// The number of damaged places that are described: 400 MB of blocks, in 20 MB of text.
@@ -64,16 +65,22 @@ impl fmt::Display for Examination {
             "places are"
         };
         let (damaged, lost) = (self.damaged, self.items_lost);
-        let all = self.items + lost;
+        let all = counted(self.items + lost, "item", "items");
         let later = match self.journal_damage {
             Some(_) => ", nor those that the journal has after its damage",
             None => "",
         };
         let what = match (self.is_loss_mixed, self.sightings_lost) {
-            _ if self.has_taken_back => format!("{lost} items, events, voids or erasures"),
-            (true, _) => format!("{lost} items or events"),
-            (false, 0) => format!("{lost} of {all} items"),
-            (false, events) => format!("{events} events and {lost} of {all} items"),
+            _ if self.has_taken_back => counted(
+                lost,
+                "item, event, void or erasure",
+                "items, events, voids or erasures",
+            ),
+            (true, _) => counted(lost, "item or event", "items or events"),
+            (false, 0) => format!("{lost} of {all}"),
+            (false, events) => {
+                format!("{} and {lost} of {all}", counted(events, "event", "events"))
+            }
         };
         writeln!(
             f,
@@ -305,21 +312,27 @@ fn is_in_place(
 fn describe_lost(run: &Run, number: u64) -> String {
     let group = |block| run.index.begin(block).map(|(group, _)| group);
     let keys = run.index.keys_of(number);
-    let kind = match [number, number + 1].map(|block| group(block).map(GroupName::kind)) {
-        [None | Some(GroupKind::Ids), _] => "items",
-        [Some(GroupKind::Sightings), Some(GroupKind::Sightings)] => "events",
-        [Some(GroupKind::Voids), Some(GroupKind::Voids)] => "voids",
-        [Some(GroupKind::ReadingIds), Some(GroupKind::ReadingIds)] => "ids of readings",
+    let had = |singular, plural| format!("it had {}", counted(keys, singular, plural));
+    let contents = match [number, number + 1].map(|block| group(block).map(GroupName::kind)) {
+        [None | Some(GroupKind::Ids), _] => had("item", "items"),
+        [Some(GroupKind::Sightings), Some(GroupKind::Sightings)] => had("event", "events"),
+        [Some(GroupKind::Voids), Some(GroupKind::Voids)] => had("void", "voids"),
+        [Some(GroupKind::ReadingIds), Some(GroupKind::ReadingIds)] => {
+            had("id of a reading", "ids of readings")
+        }
         // Tenant order restarts with each kind of key, so no tenant range can be given.
-        [Some(GroupKind::Sightings), _] => return format!("it had {keys} items or events"),
+        [Some(GroupKind::Sightings), _] => return had("item or event", "items or events"),
         [Some(GroupKind::ReadingIds | GroupKind::Readings), _] => {
-            return format!("it had {keys} items or ids of readings");
+            return had("item or id of a reading", "items or ids of readings");
         }
-        [Some(GroupKind::Voids), _] => return format!("it had {keys} keys, voids among them"),
+        [Some(GroupKind::Voids), _] => return had("void", "keys, voids among them"),
         [Some(GroupKind::Horizon), _] => {
-            return format!("it had {keys} keys, the horizon of an expiry among them");
+            return had(
+                "key, the horizon of an expiry",
+                "keys, the horizon of an expiry among them",
+            );
         }
-        [Some(GroupKind::Mark), _] => return format!("it had {keys} keys, erasures among them"),
+        [Some(GroupKind::Mark), _] => return had("erasure", "keys, erasures among them"),
     };
     let name = |block| group(block).map(|group| group.tenant().as_str());
     let tenants = match (name(number), name(number + 1)) {
@@ -327,5 +340,5 @@ fn describe_lost(run: &Run, number: u64) -> String {
         (Some(first), Some(next)) => format!("tenants from {first:?} to {next:?}"),
         (first, _) => format!("tenants from {:?} on", first.unwrap_or_default()),
     };
-    format!("it had {keys} {kind}, of {tenants}")
+    format!("{contents}, of {tenants}")
 }
