@@ -249,7 +249,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_same_secret_is_it_and_nothing_shows_it() {
+    fn a_secret_matches_only_itself_and_is_never_printed() {
         let secret = ClusterSecret::new(" 0123456789abcdef\n").expect("allowed");
         assert!(secret.is(b"0123456789abcdef"));
         for other in [&b""[..], b"0123456789abcde", b"0123456789abcdef\n"] {
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_guessed_or_fits_no_header_is_refused() {
+    fn guessable_secrets_and_invalid_header_values_are_refused() {
         let refused = |text: &str| ClusterSecret::new(text).expect_err("refused");
         assert_eq!(refused("0123456789abcde  "), SecretError::TooShort);
         assert_eq!(refused(""), SecretError::TooShort);

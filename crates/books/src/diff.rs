@@ -489,7 +489,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_successor_or_was_corrected_is_in_doubt() {
+    fn billed_readings_without_a_successor_or_with_a_correction_are_in_doubt() {
         let entries = [
             (Billed, "lost 1 1 a=1"),
             (Billed, "later 0 2 a=1"),

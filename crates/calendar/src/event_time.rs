@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn ticks_are_told_from_nanoseconds() {
+    fn ticks_are_distinguished_from_nanoseconds() {
         for ticks in ["638816976000000000", "624511296000000000"] {
             assert!(looks_like_ticks(ticks, NOON), "{ticks}");
         }
@@ -435,7 +435,7 @@ mod tests {
         }
 
         #[test]
-        fn what_jiff_writes_reads_back(seconds in EARLIEST..4_000_000_000, minutes in -900..900) {
+        fn times_formatted_by_jiff_round_trip(seconds in EARLIEST..4_000_000_000, minutes in -900..900) {
             let instant = Timestamp::from_second(seconds).expect("valid");
             let offset = Offset::from_seconds(minutes * 60).expect("valid");
             let text = instant.display_with_offset(offset).to_string();

@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_taken_back_makes_no_rate() {
+    fn deletions_do_not_affect_rates() {
         let begun = Instant::now();
         let reading = |second: u64, items: &[u64]| {
             let status = |(name, &items): (&str, &u64)| Status {

@@ -410,7 +410,7 @@ mod tests {
 
     /// A service with another user continues to read the file, by whatever path.
     #[test]
-    fn a_change_keeps_who_can_read_the_file_and_links_to_it() {
+    fn a_change_preserves_file_permissions_and_links() {
         let dir = tempfile::tempdir().expect("a directory");
         let file = KeyFile::new(dir.path().join("KEYS"));
         file.add(key("one")).expect("added");

@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_may_do_and_name_only_what_it_lists() {
+    fn a_key_is_limited_to_its_scopes_and_tenants() {
         let all = [Scope::Write, Scope::Read, Scope::Metrics, Scope::Delete];
         for scope in all {
             let one = key(&[scope], &[], &[]).expect("a key");

@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_key_has_used_survives_a_change_of_other_keys() {
+    fn rate_limit_state_survives_a_change_of_other_keys() {
         let make = |name: &str, per_s| {
             let new = NewKey {
                 name: name.into(),

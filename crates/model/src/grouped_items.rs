@@ -345,7 +345,7 @@ mod tests {
         /// The model is a plain set: the items of the posts are inserted one by one, in the batch's
         /// order.
         #[test]
-        fn an_item_that_is_new_is_told_to_one_post(
+        fn a_new_item_is_credited_to_one_post(
             posts in prop::collection::vec(
                 prop::collection::vec((0_u8..3, prop::collection::vec(0_u8..9, 0..60)), 0..4),
                 0..8,

@@ -109,7 +109,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn groups_are_those_of_a_map(
+        fn grouping_matches_a_reference_map(
             items in prop::collection::vec(
                 ("t(-and-a-long-name-too)?[aé]?", prop::option::of(0_u32..3), "[a-c]{1,70}"),
                 0..60,

@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_ends_a_user_or_a_password_must_be_encoded() {
+    fn delimiters_in_a_user_or_password_must_be_encoded() {
         for right in [
             "amqp://broker",
             "amqp://me:a%40b%2Fc%23d%3fe%25f%2cg@broker:5672/%2f",

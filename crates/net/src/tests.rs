@@ -77,7 +77,7 @@ async fn a_path_is_taken_over_from_the_dead_only() {
 /// A process that is about to listen looks like one that has died, and a process that releases a
 /// path does so while it still listens.
 #[tokio::test]
-async fn one_of_many_that_start_and_stop_at_once_has_the_path_and_keeps_it() {
+async fn concurrent_listeners_hold_a_socket_path_exclusively() {
     let dir = tempfile::tempdir().expect("a directory");
     let address = address(&dir);
     for _ in 0..200 {

@@ -74,7 +74,7 @@ fn a_time_has_many_spellings() {
 }
 
 #[test]
-fn an_event_without_a_time_has_that_of_the_clock() {
+fn an_event_without_a_time_gets_the_current_time() {
     let event = r#"{"id":"5","tenant":"a","timestamp":1746100800,"data":{"time":1,"value":2}}"#;
     assert_eq!(read(JSON, event), Ok(events(&[("a", "5", NOW)])));
 }
@@ -159,7 +159,7 @@ fn a_body_that_is_read_twice_has_each_event_once() {
 }
 
 #[test]
-fn dated_items_have_the_time_of_the_clock_whatever_they_say() {
+fn dated_items_always_get_the_current_time() {
     let body = r#"[{"id":1,"tenant":"b","time":1746100800},{"id":2,"tenant":"a","value":3},
         {"id":3,"tenant":"b","time":"yesterday","specversion":"1.0"}]"#;
     let expected = events(&[("b", "1", NOW), ("a", "2", NOW), ("b", "3", NOW)]);

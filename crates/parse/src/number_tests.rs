@@ -19,7 +19,7 @@ fn numbers_that_may_be_rounded_are_refused_with_a_remedy() {
 }
 
 #[test]
-fn what_json_does_not_call_a_number_is_malformed() {
+fn invalid_json_numbers_are_malformed() {
     for id in ["007", "+5", "-", "0x10", "5.", "NaN"] {
         let parsed = parse_json(format!(r#"{{"id":{id},"tenant":"a"}}"#).as_bytes(), 1);
         assert!(matches!(parsed, Err(ParseError::Malformed { .. })), "{id}");

@@ -234,7 +234,7 @@ fn malformed(parsed: Result<Items, ParseError>) -> (Option<usize>, String) {
 }
 
 #[test]
-fn places_are_those_of_the_body() {
+fn error_locations_refer_to_the_original_body() {
     for (body, place) in [
         (
             &b"[{\"id\":\"1\",\n\"tenant\":x}]"[..],
@@ -366,7 +366,7 @@ proptest! {
 
     /// Leaving out invalid items returns the same as parsing only the valid items.
     #[test]
-    fn what_is_valid_is_never_left_out(
+    fn valid_items_are_never_left_out(
         posted in prop::collection::vec(("[a-c]", "[0-9]{0,3}"), 0..20),
     ) {
         let items: Vec<_> = posted

@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_nobody_asked_for_is_fatal() {
+    fn only_an_unrequested_task_exit_is_fatal() {
         for going_down in [false, true] {
             assert_eq!(unasked(Ok(Ended::Done), going_down), None);
             let panicked = unasked(Err("oh".into()), going_down);
@@ -401,7 +401,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_panic_is_told_with_its_message() {
+    async fn a_panic_is_reported_with_its_message() {
         let supervisor = Supervisor::default();
         let done = supervisor.spawn(Task::Members, async { Ended::Done });
         done.await.expect("joined");
@@ -431,7 +431,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn giving_up_is_no_fault_once_the_node_goes_down() {
+    async fn giving_up_during_shutdown_is_not_a_failure() {
         let supervisor = Supervisor::default();
         supervisor.going_down();
         let task = supervisor.spawn(Task::Batcher, async { gave_up() });

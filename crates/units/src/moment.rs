@@ -45,7 +45,7 @@ mod tests {
 
     /// The numbers are those of `date --utc --date TEXT +%s`.
     #[test]
-    fn moments_are_those_of_the_calendar() {
+    fn moments_match_the_calendar() {
         for (text, seconds) in [
             ("1970-01-01", 0),
             ("2000-02-29", 951_782_400),

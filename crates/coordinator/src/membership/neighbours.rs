@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn who_reads_no_newer_version_is_found_and_coordinators_read_none() {
+    fn a_neighbour_that_cannot_read_a_version_is_found() {
         let (clock, mut neighbours) = (clock(), Neighbours::default());
         let new = node("c1", NeighbourRole::Reads(2), clock.at(0));
         clock.hear(&mut neighbours, 0, 0, std::slice::from_ref(&new));

@@ -90,7 +90,7 @@ fn page(tenants: &BTreeMap<String, u64>, range: &TenantRange) -> (Vec<(TenantNam
 proptest! {
     /// Whatever tenants each partition has, the pages list each of them once, with its whole count.
     #[test]
-    fn pages_list_what_all_partitions_have_together(
+    fn pages_merge_all_partitions(
         partitions in prop::collection::vec(
             prop::collection::btree_map("[a-c]{1,3}", 1_u64..9, 0..12),
             1..5,

@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_covering_answer_what_is_taken_back_stays_so() {
+    fn deletions_hold_without_a_covering_answer() {
         let after = |erased, voids, count| {
             let mut answer = answer(&[(0, false)], &[&[count]]);
             answer.coverage.taken_back.erased = erased;
@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_that_was_cut_short_hides_what_lies_beyond_it() {
+    fn a_truncated_page_hides_later_tenants() {
         let cut = page(&[("a", 1), ("b", 2)], true);
         let whole = page(&[("a", 1), ("b", 2), ("c", 3)], false);
         let expected = vec![("a".to_owned(), 1), ("b".to_owned(), 2)];
@@ -404,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_that_nobody_covers_is_what_all_know_together() {
+    fn an_uncovered_page_merges_all_answers() {
         let one = not_covering(page(&[("a", 3), ("b", 1)], true));
         let other = not_covering(page(&[("b", 2), ("c", 1)], false));
         let all = (vec![("a".to_owned(), 3), ("b".to_owned(), 2)], true);

@@ -418,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_a_lost_disk_held_is_dropped() {
+    fn batches_held_only_by_a_lost_disk_are_dropped() {
         let both = [report("a", of(&[(1, &[1])])), report("b", of(&[(1, &[1])]))];
         assert_eq!(never(&of(&[(1, &[1, 2])]), &both), of(&[(1, &[2])]));
         assert_eq!(never(&of(&[(2, &[1])]), &both), of(&[(2, &[1])]));
@@ -426,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_dropped_while_anyone_may_still_have_it() {
+    fn a_batch_is_not_dropped_while_any_counter_may_hold_it() {
         let required = of(&[(1, &[1])]);
         let a = report("a", Requirement::default());
         let nothing = Requirement::default();
@@ -442,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_acknowledged_is_never_dropped() {
+    fn acknowledged_batches_are_never_dropped() {
         let nothing = Requirement::default();
         let both = |holds: &Requirement| [report("a", holds.clone()), report("b", holds.clone())];
         // Own batches.
@@ -498,7 +498,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_dropped_while_its_coordinator_may_bring_it() {
+    fn a_batch_is_not_dropped_while_its_coordinator_may_resend_it() {
         let required = of(&[(1, &[1]), (2, &[1])]);
         let both = ["a", "b"].map(|name| report(name, Requirement::default()));
         assert_eq!(never(&required, &both), required);
@@ -536,7 +536,7 @@ mod tests {
     /// Otherwise the counter would give exact answers that miss a batch which another counter
     /// holds, or which was never published to its queue.
     #[test]
-    fn who_lacks_what_another_holds_or_is_passed_by_is_not_complete_yet() {
+    fn a_counter_that_lags_a_peer_or_is_bypassed_is_not_complete_yet() {
         let reports = ["a", "b", "c"].map(|name| CounterReport {
             complete: false,
             loss: Some(LossId(4)),
@@ -568,7 +568,7 @@ mod tests {
     /// The late counter may just have been started, so what it holds may have been in its queue all
     /// the time.
     #[test]
-    fn what_one_holds_that_came_late_everybody_must_hold() {
+    fn a_late_batch_on_one_counter_is_required_of_all() {
         let incomplete = |name: &str, holds| CounterReport {
             complete: false,
             loss: Some(LossId(4)),
@@ -597,7 +597,7 @@ mod tests {
     }
 
     #[test]
-    fn an_aftermath_tells_who_is_complete_and_why_others_are_not() {
+    fn an_aftermath_lists_complete_counters_and_reasons_for_the_rest() {
         let name = |text: &str| CounterName::new(text).expect("a name");
         let named = [
             (name("a"), LossId(1)),

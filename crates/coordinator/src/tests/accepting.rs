@@ -97,7 +97,7 @@ fn strings(names: &[&str]) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_counter_that_loses_again_after_the_plan_is_not_complete_by_it() {
+async fn a_second_loss_after_the_plan_leaves_the_counter_incomplete() {
     let ways: [fn(&Scripted); 3] = [Scripted::lose, Scripted::lose_disk, Scripted::restart];
     for loses in ways {
         let world = both_lost().await;
@@ -145,7 +145,7 @@ async fn only_the_counters_that_are_named_are_complete() {
 }
 
 #[tokio::test]
-async fn who_can_t_be_reached_by_a_signature_is_told() {
+async fn counters_that_a_loss_acceptance_cannot_reach_are_reported() {
     let world = both_lost().await;
     let plan = plan(&world).await;
     world.reach(&[]);
@@ -234,7 +234,7 @@ async fn a_batch_whose_coordinator_is_there_is_not_lost_yet() {
 }
 
 #[tokio::test]
-async fn what_was_shown_is_waited_for_while_its_coordinator_may_bring_it() {
+async fn a_shown_batch_is_awaited_while_its_coordinator_may_resend_it() {
     let world = World::new(1);
     world.counters[0].apply(&foreign(1));
     world.start().await;

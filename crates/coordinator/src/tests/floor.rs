@@ -51,7 +51,7 @@ async fn queries_and_answers_carry_few_epochs_however_many_there_are() {
 
 /// An accepted loss requires what the counters held, which is mostly in the floor.
 #[tokio::test]
-async fn reads_do_not_carry_what_the_floor_has() {
+async fn queries_omit_positions_that_the_floor_covers() {
     let world = shown_many().await;
     raise(&world);
     world.poll_counters(Duration::from_secs(5)).await;
@@ -82,7 +82,7 @@ async fn a_counter_that_went_back_covers_the_whole_floor_again() {
 }
 
 #[tokio::test]
-async fn what_was_shown_before_a_raise_is_still_required() {
+async fn batches_shown_before_the_floor_rises_are_still_required() {
     let world = shown_many().await;
     // Only the first counter has this batch, and shows it.
     world.counters[0].apply(&foreign(1));

@@ -103,7 +103,7 @@ async fn a_read_waits_for_a_hole_to_be_filled() {
 
 /// The token may be older than a backup from which everything was restored.
 #[tokio::test]
-async fn a_strong_read_of_what_no_counter_has_is_an_error() {
+async fn a_strong_read_fails_if_no_counter_has_a_required_batch() {
     let world = World::new(1);
     world.start().await;
     let options = |consistency| ReadOptions {

@@ -16,7 +16,7 @@ async fn reads_are_exact_only_after_the_start_read() {
 }
 
 #[tokio::test]
-async fn the_start_read_needs_a_majority_and_takes_what_it_has_as_the_floor() {
+async fn the_startup_read_sets_the_floor_from_a_majority() {
     let world = World::new(3);
     world.counters[0].apply(&foreign(1));
     world.counters[1].set(Mode::Gone);
@@ -193,7 +193,7 @@ async fn without_any_counter_there_is_no_answer() {
 }
 
 #[tokio::test]
-async fn what_would_have_to_wait_is_refused_once_too_much_waits_everywhere() {
+async fn waiting_reads_are_refused_when_all_counters_are_saturated() {
     let world = World::new(3);
     world.start().await;
     world.reach(&[]);
@@ -237,7 +237,7 @@ async fn a_counter_of_another_life_has_to_cover_the_floor_anew() {
 }
 
 #[tokio::test]
-async fn what_a_restarted_counter_shows_is_not_taken_back_by_another() {
+async fn reads_stay_monotonic_after_a_restarted_counter_answers() {
     let world = World::new(3);
     world.start().await;
     world.counters[1].set(Mode::Gone);
@@ -255,7 +255,7 @@ async fn what_a_restarted_counter_shows_is_not_taken_back_by_another() {
 
 /// Maintenance is the first to query the restarted counter, and shows nothing to clients.
 #[tokio::test]
-async fn what_a_counter_held_when_maintenance_asked_is_not_taken_back_by_another() {
+async fn reads_never_fall_behind_a_position_seen_by_maintenance() {
     let world = World::new(3);
     world.start().await;
     world.counters[0].apply(&foreign(1));
@@ -359,7 +359,7 @@ async fn a_coordinator_brought_back_to_an_earlier_moment_repeats_no_barrier() {
 
 /// Discovered counters may outnumber those that hold a copy of every acknowledged batch.
 #[tokio::test]
-async fn counters_that_joined_do_not_outvote_those_of_configuration() {
+async fn joined_counters_do_not_outvote_configured_counters() {
     let world = World::new(1);
     world.start().await;
     let joined = [world.add("c8"), world.add("c9")];
@@ -375,7 +375,7 @@ async fn counters_that_joined_do_not_outvote_those_of_configuration() {
 
 /// The first majority does not have the batch.
 #[tokio::test]
-async fn a_strong_read_takes_what_is_known_beyond_the_first_majority() {
+async fn a_strong_read_includes_known_positions_beyond_the_first_majority() {
     let world = World::new(3);
     world.start().await;
     world.counters[2].apply(&foreign(1));
@@ -384,7 +384,7 @@ async fn a_strong_read_takes_what_is_known_beyond_the_first_majority() {
 
 /// Another coordinator publishes only to the counters that its own configuration names.
 #[tokio::test]
-async fn a_majority_is_one_of_what_each_other_coordinator_names_too() {
+async fn a_majority_must_also_hold_in_each_other_coordinators_list() {
     let world = World::new(3);
     world.start().await;
     let role = NeighbourRole::Appends(Some(Epoch(77)));

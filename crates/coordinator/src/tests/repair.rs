@@ -143,7 +143,7 @@ async fn shown_and_lost() -> World {
 }
 
 #[tokio::test]
-async fn what_was_shown_never_acknowledged_and_lost_is_no_longer_waited_for() {
+async fn a_shown_but_unacknowledged_batch_is_not_awaited_once_lost() {
     let world = shown_and_lost().await;
     world.hear_nobody_else();
     let drop = || world.coordinator.drop_unheld(TIMEOUT);
@@ -254,7 +254,7 @@ async fn counters_that_lost_their_disks_together_are_whole_only_by_signature() {
 
 /// One counter came back with an old copy of its disk, the other with none.
 #[tokio::test]
-async fn a_signature_does_not_hide_what_a_counter_still_has() {
+async fn a_loss_acceptance_does_not_hide_batches_that_a_counter_holds() {
     let world = World::new(2);
     world.counters[0].apply(&foreign(1));
     world.counters[0].0.lock().complete = false;

@@ -94,7 +94,7 @@ async fn events_and_deletions_are_rejected_until_all_nodes_have_agreed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_an_older_node_takes_is_taken_before_all_have_agreed_to_keep_ids() {
+async fn readings_valid_for_older_nodes_are_accepted_during_an_upgrade() {
     let world = World::new(1);
     let coordinator = PartitionedCoordinator::from(world.coordinator.clone());
     let reading = |dimension_bytes: usize| {

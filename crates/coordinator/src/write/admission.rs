@@ -223,7 +223,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_waits_is_bounded_and_room_comes_back(
+        fn waiting_posts_are_bounded_and_release_their_capacity(
             posts in prop::collection::vec(0_usize..150, 1..40),
         ) {
             let mut admission = Admission::new(LIMITS);

@@ -163,7 +163,7 @@ mod tests {
 
     /// The stage `generators` runs openapi-generator itself.
     #[test]
-    fn no_schema_has_what_breaks_generated_clients() {
+    fn schemas_avoid_constructs_that_break_generated_clients() {
         let description = description();
         for schema in nested(&description) {
             let properties = schema["properties"].as_object().into_iter();

@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_packed_comes_out() {
+    async fn compressed_bodies_round_trip() {
         for length in [0, 1, FIRST_BYTES, FIRST_BYTES + 1, 300_000, BYTES_MAX] {
             let bytes: Vec<u8> = (0..length).map(|at| ((at * at) >> 7) as u8).collect();
             let gzip_of = unpacked(Packing::Gzip, &gzip(&bytes)).await;
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_larger_than_a_body_may_be_is_refused_once_it_is() {
+    async fn decompression_stops_at_the_body_limit() {
         let large = vec![b' '; 8 * BYTES_MAX];
         for (packing, packed) in [(Packing::Gzip, gzip(&large)), (Packing::Zstd, zstd(&large))] {
             assert!(packed.len() < BYTES_MAX);
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_not_packed_as_it_says_is_refused() {
+    async fn a_body_that_does_not_match_its_encoding_is_refused() {
         let (gzip, zstd) = (gzip(b"[1, 2, 3]"), zstd(b"[1, 2, 3]"));
         for (packing, packed, other) in
             [(Packing::Gzip, &gzip, &zstd), (Packing::Zstd, &zstd, &gzip)]
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_comes_out_takes_room_beside_what_went_in() {
+    async fn compressed_and_decompressed_bytes_both_use_the_budget() {
         let packed = gzip(&vec![b' '; 500_000]);
         let mut enough = permit(packed.len(), packed.len() + 600_000).await;
         assert!(unpack(Packing::Gzip, &packed, BYTES_MAX, &mut enough).is_ok());

@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn bodies_are_taken_for_what_their_types_say() {
+    fn the_media_type_selects_the_body_format() {
         let of = |kind| {
             super::of(&headers(header::CONTENT_TYPE, &[kind]))
                 .ok()

@@ -470,7 +470,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_end_a_reset_and_bytes_are_told_apart() {
+    async fn eof_reset_and_pending_bytes_are_distinguished() {
         let (mut client, caller, bytes) = connection().await;
         client.write_all(b"GET /next").await.expect("sent");
         let ReadHalf::Tcp(read) = &bytes.read else {
@@ -508,7 +508,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_read_whose_client_has_ended_its_side_is_answered_with_what_is_known() {
+    async fn a_read_on_a_half_closed_connection_gets_the_known_answer() {
         let (mut client, caller, _bytes) = connection().await;
         client.shutdown().await.expect("ended");
         let begun = Instant::now();

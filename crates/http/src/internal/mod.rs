@@ -662,7 +662,7 @@ pub(crate) mod tests {
     }
 
     #[tokio::test]
-    async fn what_makes_no_sense_is_refused_with_a_problem() {
+    async fn invalid_requests_are_refused_with_a_problem() {
         let node = Node::start(true, None);
         let other = [(COUNTER_HEADER, "c2")];
         assert_eq!(

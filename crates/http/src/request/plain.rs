@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_framed_beyond_doubt_is_plain() {
+    fn only_unambiguously_framed_requests_are_plain() {
         assert!(is_plain(POST));
         assert!(is_plain(
             "GET /items/a%2Fb/count HTTP/1.1\r\nConnection: Keep-Alive\r\n\r\n"
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_never_gets_anything_of_an_earlier_one() {
+    fn no_state_leaks_from_an_earlier_request() {
         let with = |lines| POST.replace("Host: a", lines);
         let mut kept = Head::default();
         for text in [

@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_is_told_once_a_second_with_its_number() {
+    fn a_repeated_error_is_logged_once_a_second_with_its_count() {
         let (mut seen, start) = (RecentFailures::default(), Instant::now());
         let at = |ms| start + Duration::from_millis(ms);
         let what = ("/items".to_owned(), "overloaded".to_owned());

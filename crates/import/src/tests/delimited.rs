@@ -196,7 +196,7 @@ fn nulls_are_left_out_only_as_named() {
 }
 
 #[test]
-fn a_later_header_with_other_names_is_told_or_refused() {
+fn a_later_header_with_other_names_gets_a_warning_or_an_error() {
     let told = ["1@a", "3? OtherHeader", "2@a"];
     check("id,tenant\n1,a\nx,tenant,id\n7,a,2\n", "", &told);
     check("id,2023\n1,5\nid,2024\n2,5\n", "for=a", &told);

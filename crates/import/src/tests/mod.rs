@@ -218,7 +218,7 @@ fn suspicious_values_count_as_written_and_get_one_warning() {
 
 proptest! {
     #[test]
-    fn what_is_written_is_read(
+    fn written_rows_round_trip(
         table in prop::collection::vec(("x[a\",;| é\\\\]{0,6}x", "[a\",;\t\r\n é]{0,6}"), 1..6),
         delimiter in "[,;\t|]",
         end in "\n|\r\n|\r",

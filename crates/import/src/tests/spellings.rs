@@ -123,7 +123,7 @@ fn a_spelling_that_contradicts_itself_is_invalid() {
 }
 
 #[test]
-fn an_abbreviation_means_what_the_zone_calls_itself_at_that_time() {
+fn an_abbreviation_is_resolved_in_the_zone_at_that_time() {
     let times = [
         "2025-11-02 01:30 PDT",
         "2025-11-02 01:30 PST",

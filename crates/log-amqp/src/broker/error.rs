@@ -170,7 +170,7 @@ mod tests {
 
     /// The reply texts come from RabbitMQ 3.10 to 4.
     #[test]
-    fn only_what_the_broker_has_no_record_of_is_missing() {
+    fn only_resources_unknown_to_the_broker_are_missing() {
         let queue = "NOT_FOUND - no queue 'h.items.0.c1' in vhost '/'";
         assert_eq!(missing(404, queue), Some(Missing::Queue));
         let exchange = "NOT_FOUND - no exchange 'h.items.0' in vhost '/'";
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_is_told_from_other_arguments() {
+    fn a_limit_is_distinguished_from_other_arguments() {
         let is_declaration_conflict = |text| refusal(406, text).is_declaration_conflict();
         assert!(!is_declaration_conflict(
             "PRECONDITION_FAILED - cannot declare queue 'q': queue limit in vhost '/' (3) is \

@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_outage_is_told_seldom_and_a_long_one_with_what_to_do() {
+    fn outage_logs_are_throttled_and_long_outages_get_advice() {
         let mut failure_log = FailureLog::default();
         let start = Instant::now();
         let at = |s: u64| start + Duration::from_secs(s);

@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_those_of_the_design() {
+    fn broker_names_match_the_design() {
         let names = Names::new(&AmqpOptions::new(Vec::new()));
         let c1 = CounterName::new("c1").expect("valid");
         assert_eq!(names.items(Partition(3)), "headcount.items.3");

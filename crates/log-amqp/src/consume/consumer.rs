@@ -256,7 +256,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_returned_at_once_is_bounded() {
+    fn deliveries_returned_at_once_are_bounded() {
         assert!(fits(0, 0, BATCHES_BYTES_MAX + 1), "a batch is never split");
         assert!(fits(1, 100, 200));
         assert!(fits(1, 0, BATCHES_BYTES_MAX));

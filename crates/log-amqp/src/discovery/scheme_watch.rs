@@ -253,7 +253,7 @@ mod tests {
     );
 
     #[test]
-    fn the_first_version_is_read_and_what_is_no_division_is_not() {
+    fn the_first_version_decodes_and_invalid_divisions_do_not() {
         let division = decode(FIRST.as_bytes()).expect("valid");
         let kept = format!("{FIRST}\n6cc7ecf8\n").into_bytes();
         assert_eq!(division_to_keep(&division), kept);

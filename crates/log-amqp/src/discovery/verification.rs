@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sealed_cluster_believes_only_what_is_signed() {
+    fn a_sealed_cluster_trusts_only_signed_announcements() {
         let secret = secret();
         let mut verifier = verifier(&secret, Some(OWN));
         secret.open();
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_signs_does_not_stop_to_do_so() {
+    fn a_signing_process_cannot_revert_to_unsigned() {
         let secret = secret();
         let mut verifier = verifier(&secret, Some(OWN));
         assert_eq!(

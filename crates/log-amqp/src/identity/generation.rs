@@ -196,7 +196,7 @@ mod tests {
         }
 
         #[test]
-        fn what_decodes_has_one_form(body: Vec<u8>) {
+        fn the_encoding_is_canonical(body: Vec<u8>) {
             for start in [Vec::new(), [&MAGIC[..], &[VERSION]].concat()] {
                 let body = [start, body.clone()].concat();
                 let bytes = [&body[..], &crc32fast::hash(&body).to_le_bytes()].concat();
@@ -209,7 +209,7 @@ mod tests {
 
     /// The committed corpus has the same bytes, so messages of earlier releases decode.
     #[test]
-    fn the_bytes_are_those_of_the_format() {
+    fn the_encoding_matches_the_documented_layout() {
         let message = GenerationMessage {
             author: Author::Counter,
             generation: OURS,
@@ -261,7 +261,7 @@ mod tests {
 
     /// The text must name what the operator has to look for.
     #[test]
-    fn what_was_found_is_told() {
+    fn a_generation_mismatch_names_its_likely_cause() {
         let other: &[_] = &[by(Author::Counter, OTHER)];
         let [none, _, placed] = stores();
         for (messages, kept, says) in [

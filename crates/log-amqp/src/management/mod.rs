@@ -371,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_api_leaves_out_is_empty() {
+    fn fields_omitted_by_the_api_are_empty() {
         let quorum = r#"{"type":"quorum","members":["a@h","b@h"],"online":["a@h"]}"#;
         let state: QueueState = serde_json::from_str(quorum).expect("as RabbitMQ sends it");
         assert_eq!(state.members.len(), 2);

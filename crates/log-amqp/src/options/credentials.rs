@@ -67,7 +67,7 @@ mod tests {
     use crate::options::AmqpOptions;
 
     #[test]
-    fn credentials_are_those_of_the_moment_and_hosts_those_of_the_start() {
+    fn credentials_are_reloaded_but_hosts_are_fixed_at_startup() {
         let url = |text: &str| text.parse::<AmqpUrl>().expect("a URL");
         let old = url("amqp://user:old@a:5672/v");
         let mut options = AmqpOptions::new(vec![old.clone()]);

@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_out_is_the_brokers_default() {
+    fn omitted_url_parts_take_the_brokers_defaults() {
         for text in ["amqp://broker", "amqp://broker/", "amqp://broker/%2f"] {
             let url: AmqpUrl = text.parse().expect(text);
             assert_eq!(url.to_string(), "amqp://guest:***@broker:5672/%2f");

@@ -440,7 +440,7 @@ mod tests {
     /// A counter may become complete only when every coordinator that is alive publishes to its
     /// queue.
     #[test]
-    fn a_counter_is_reached_once_each_coordinator_that_lives_says_so() {
+    fn a_counter_is_reached_once_every_live_coordinator_confirms() {
         let start = Instant::now();
         let now = start + HEARD_ALL_AFTER;
         let counter = CounterName::new("c4").expect("valid");
@@ -484,7 +484,7 @@ mod tests {
 
     /// A counter that was away has no copies of the batches that such a coordinator acknowledged.
     #[test]
-    fn a_counter_is_unnamed_while_a_coordinator_lives_that_does_not_name_it() {
+    fn a_counter_is_unnamed_while_any_live_coordinator_omits_it() {
         let start = Instant::now();
         let counter = CounterName::new("c4").expect("valid");
         let said = |named: &[&str], reaches: Option<Vec<String>>| {

@@ -215,7 +215,7 @@ mod tests {
 
     /// A counter that moves may start while its old process sends its last announcement.
     #[test]
-    fn one_that_fell_silent_is_no_conflict() {
+    fn a_silent_peer_causes_no_conflict() {
         let start = Instant::now();
         let mut detector =
             ConflictDetector::new("own".to_owned(), node(Role::Counter, "c1", "a", 5));

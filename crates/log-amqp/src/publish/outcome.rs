@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_large_may_be_split_while_no_queue_can_have_it() {
+    fn an_oversized_batch_may_be_split_while_no_queue_can_hold_a_copy() {
         let too_large = |bytes_max| Outcome::TooLarge { bytes_max };
         let bytes_max = 65_536;
         assert_eq!(
@@ -297,7 +297,7 @@ mod tests {
 
     /// A broker node with outdated metadata does not know queues that were declared at other nodes.
     #[test]
-    fn what_comes_back_again_and_again_is_tried_at_another_node() {
+    fn a_repeatedly_returned_batch_is_tried_at_another_node() {
         let again = History {
             returns: 1,
             declared_again: true,

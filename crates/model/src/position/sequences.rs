@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_batch_can_have_is_in_no_set() {
+    fn out_of_range_sequences_are_excluded() {
         let mut set = Sequences::default();
         assert!(!set.insert(u64::MAX));
         assert!(set.insert(SEQUENCE_MAX));

@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn it_tells_what_to_do() {
+    fn the_lock_error_names_a_remedy() {
         let (_parent, path) = dir();
         let hold = take(&path);
         fs::remove_file(path.join(LOCK)).expect("removed");

@@ -94,7 +94,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_changed_since_a_commit_is_named(
+        fn epochs_changed_since_a_commit_are_listed(
             commits in prop::collection::vec(prop::collection::vec(0_usize..9, 0..4), 0..20),
         ) {
             let (mut recent, mut last) = (RecentEpochs::default(), BTreeMap::new());

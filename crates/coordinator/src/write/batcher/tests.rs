@@ -266,7 +266,7 @@ async fn after_a_fatal_end_nothing_is_acknowledged_though_it_is_durable() {
 }
 
 #[tokio::test]
-async fn when_the_log_ends_nothing_is_acknowledged_any_more_and_the_process_hears_of_it() {
+async fn a_closed_log_stops_acknowledgements_and_notifies_the_process() {
     let log = scripted();
     let supervisor = Supervisor::default();
     let batcher = start_watched(&log, usize::MAX, &supervisor);
@@ -343,7 +343,7 @@ impl Log for Telling {
 
 /// Covers a post alone, posts in one batch that contain the same item, and a post without items.
 #[tokio::test]
-async fn each_post_is_told_what_was_new_of_it() {
+async fn each_post_gets_its_own_count_of_new_items() {
     let log = scripted();
     let options = options(usize::MAX);
     let telling = Telling(log.clone());

@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_page_without_a_permit_is_a_small_one() {
+    fn a_large_page_shrinks_without_a_permit() {
         let permits = Semaphore::new(1);
         let mut limits = [1_000, 10_000, 10_000, 5];
         let _held = limits.each_mut().map(|limit| admit(limit, &permits));
@@ -378,7 +378,7 @@ mod tests {
     proptest! {
         /// Paging with a key lists every tenant that the key allows, once and in order.
         #[test]
-        fn the_pages_of_a_key_have_what_it_allows(
+        fn pages_list_only_the_tenants_that_the_key_allows(
             all in prop::collection::btree_set("[a-c]{1,3}", 0..20),
             tenants in prop::collection::vec("[a-c]{1,3}", 0..5),
             prefixes in prop::collection::vec("[a-c]{1,2}", 0..3),

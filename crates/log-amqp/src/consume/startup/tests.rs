@@ -201,7 +201,7 @@ fn a_peer_that_has_started_does_not_disqualify() {
 /// docs/testing/schedules.md, 21: a coordinator declared the queue again before the counter saw
 /// that it was missing.
 #[test]
-fn the_lost_marker_tells_of_a_queue_declared_again() {
+fn the_lost_marker_reveals_a_redeclared_queue() {
     for facts in [FOUNDED, RUNNING] {
         for store_status in [EMPTY, WHOLE] {
             let lost = Facts {
@@ -355,7 +355,7 @@ fn only_fresh_counters_other_than_oneself_are_peers() {
 
 /// The counter was away while a coordinator that does not name it published.
 #[test]
-fn a_whole_store_that_a_coordinator_does_not_name_is_told_of_what_it_may_lack() {
+fn a_whole_store_unlisted_by_a_coordinator_learns_of_possible_gaps() {
     let facts = Facts {
         started: true,
         unnamed: true,
@@ -450,7 +450,7 @@ mod generation {
     }
 
     #[test]
-    fn what_does_not_go_together_may_have_lost() {
+    fn inconsistent_startup_state_means_possible_loss() {
         // The columns are the store's generation: absent, not yet published, and published.
         let table = [
             (NO_QUEUE, [None, None, Some(true)]),
@@ -652,7 +652,7 @@ mod generation {
 
     /// A queue that disappears after the check must not be created as if it had always existed.
     #[test]
-    fn only_who_has_said_what_is_lost_creates_a_queue() {
+    fn a_queue_is_created_only_after_losses_are_declared() {
         let name = CounterName::new("c1").expect("valid");
         for (facts, store_status, peers) in every_case() {
             let decision = decide(&name, facts, store_status, peers.as_ref());

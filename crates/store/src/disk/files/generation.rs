@@ -75,7 +75,7 @@ mod tests {
         }
 
         #[test]
-        fn what_decodes_has_one_form(body: Vec<u8>) {
+        fn the_encoding_is_canonical(body: Vec<u8>) {
             for start in [Vec::new(), FORMAT.start()] {
                 let body = [start, body.clone()].concat();
                 let bytes = [&body[..], &crc32fast::hash(&body).to_le_bytes()].concat();
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_are_those_of_the_format() {
+    fn the_encoding_matches_the_documented_layout() {
         let kept = KeptGeneration {
             generation: Generation(*b"the generation's"),
             is_placed: true,

@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_loses_least_by_it_is_folded() {
+    fn the_filter_that_is_cheapest_to_fold_is_folded() {
         // The shares of runs of 16,384 and 1,024 keys and of a new run of 16,384 keys, by budget.
         let cases = [
             ("all fit", 63_000, [24_576, 1_536], 24_576),
@@ -140,14 +140,14 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_asks_any_more_goes_first() {
+    fn unused_filters_give_up_memory_first() {
         let mut shares = vec![share(4_096, 6_144), share(0, 24_576)];
         assert_eq!(admit(&mut shares, 4_096, 24_576), 6_144);
         assert_eq!(shares, [share(4_096, 6_144), share(0, 0)]);
     }
 
     #[test]
-    fn what_is_being_built_stays() {
+    fn filters_under_construction_are_kept() {
         let bytes = full_bytes(8_000);
         let fixed = FilterAllocation {
             is_fixed: true,

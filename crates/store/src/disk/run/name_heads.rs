@@ -114,7 +114,7 @@ pub(crate) mod tests {
 
     proptest! {
         #[test]
-        fn a_search_by_heads_finds_what_one_by_names_does(
+        fn searches_by_heads_and_by_names_agree(
             names in prop_oneof![
                 prop::collection::btree_set(name(), 0..6),
                 prop::collection::btree_set(name(), SAMPLE_STEP - 1..3 * SAMPLE_STEP),

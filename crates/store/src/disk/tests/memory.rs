@@ -256,7 +256,7 @@ fn a_filter_that_takes_several_reads_is_the_one_that_was_written() {
 
 proptest! {
     #[test]
-    fn filters_get_what_the_tables_leave(memory_bytes_max in 2_usize * 16 * 48..1 << 34) {
+    fn filters_get_the_memory_left_by_the_tables(memory_bytes_max in 2_usize * 16 * 48..1 << 34) {
         let options = DiskOptions { memory_bytes_max, ..DiskOptions::default() };
         let (memtables, filters) = (memtables_bytes(&options), options.filters_bytes_max());
         let counts = options.counts_bytes_max() as u64;

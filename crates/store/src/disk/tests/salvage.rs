@@ -94,7 +94,7 @@ fn a_damaged_block_costs_its_items_only() {
 }
 
 #[test]
-fn damage_beside_the_items_costs_none() {
+fn damage_outside_item_blocks_loses_no_items() {
     let files = sampled();
     for family in ["run-", "checkpoint-"] {
         damage(&files, family, 8);

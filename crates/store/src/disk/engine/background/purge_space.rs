@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_step_frees_is_room_for_the_next() {
+    fn space_freed_by_one_step_is_available_to_the_next() {
         let step = |other_bytes, freed_bytes| Cost {
             keys: 0,
             other_bytes,

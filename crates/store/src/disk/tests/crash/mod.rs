@@ -349,7 +349,7 @@ fn lives_through(fault: Fault, at: u64) {
 }
 
 #[test]
-fn what_a_reopened_store_shows_survives_the_next_crash() {
+fn state_visible_after_reopening_survives_the_next_crash() {
     let mut well = World::new(2);
     well.live(25);
     for at in 1..=well.top.operations() {

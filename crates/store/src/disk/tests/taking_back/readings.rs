@@ -1126,7 +1126,7 @@ fn after_the_loss_of_any_block_posting_again_gives_the_right_sums() {
 }
 
 #[test]
-fn salvage_tells_of_readings_of_which_nothing_is_left() {
+fn salvage_reports_completely_lost_readings() {
     let files = SimFiles::new();
     let mut store = open(&files);
     Known::default().commit(&mut store, &[(1, 0..300, reading(0, &[("a", 7)]))]);

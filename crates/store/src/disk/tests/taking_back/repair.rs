@@ -42,7 +42,7 @@ fn an_intact_store_keeps_its_voids_and_marks_and_hidden_keys_need_no_ids() {
 }
 
 #[test]
-fn lost_voids_and_marks_are_told_and_lost_ids_come_back_from_their_voids() {
+fn lost_voids_and_marks_are_reported_and_ids_are_restored_from_voids() {
     for (block, had) in [
         (0, "erasures among"),
         (1, " voids, of"),
