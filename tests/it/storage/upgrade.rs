@@ -450,6 +450,43 @@ async fn old_readings_expire_and_later_ones_are_unchanged() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn stored_horizons_and_stubs_still_reject_retries_and_accept_corrections() {
+    for (source, horizon, tokens) in [
+        ("folder", "2025-05-03T00:00:00Z", 4_400),
+        ("whole.backup", "2025-05-02T00:00:00Z", 2_500),
+    ] {
+        let mut service = Upgraded::from("horizon", source);
+        assert_expired(&service.node, horizon, tokens).await;
+        // Two retries with a later time, and a correction. Only the correction counts.
+        let readings = [(50, 1, 7), (120, 0, 7), (51, 2, 3)].map(|(id, revision, amount)| {
+            json!({
+                "tenant": "acme", "id": id, "revision": revision,
+                "time": "2025-05-04T12:00:00Z", "values": {"tokens": amount},
+            })
+        });
+        post(&service.node, "/readings", json!(readings)).await;
+        service.run("purge --readings");
+        service.node.kill();
+        let verify = format!("verify --data-dir {}", service.node.data_dir().display());
+        assert_output(service.dir.path(), &verify, 0, "all counts agree");
+        service.node.kill_and_restart(&AUTO);
+        assert_expired(&service.node, horizon, tokens + 3).await;
+    }
+}
+
+/// Asserts the horizon, one stub, and the `tokens` of `acme` from the horizon on.
+async fn assert_expired(node: &Node, horizon: &str, tokens: u64) {
+    assert_eq!(node.get("/expire").await.json["expired_before"], horizon);
+    let stub = node.get("/items/acme/readings/50").await.json;
+    assert_eq!(stub["expired"], json!({"tokens": 1}));
+    let meter = "/items/acme/meters/tokens?to=2025-06-01";
+    let kept = node.get(&format!("{meter}&from={horizon}")).await;
+    assert_eq!(kept.json["total"], tokens.to_string());
+    let may = node.get(&format!("{meter}&from=2025-05-01")).await;
+    may.assert_problem(410, "expired");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn old_books_are_continued() {
     assert_books_are_continued("45cdcaf3").await;
     assert_books_are_continued("e47c679f").await;
