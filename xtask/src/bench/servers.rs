@@ -75,7 +75,7 @@ impl Server {
         command.args(args.split(' ')).arg("--data-dir").arg(&data);
         let mut process = start(command, dir);
         let url = processes::ready(&mut process, &tools.stop, |server| {
-            let url = server.face().url()?;
+            let url = server.handle().url()?;
             let mut health = process::command(&tools.headcount);
             health.args(["health", "--ready", "--url", &url]);
             let is_ready = process::run(&mut health, "").status.success();
