@@ -6,6 +6,7 @@
 pub mod cli;
 pub mod config;
 pub mod node;
+mod plural;
 mod program;
 pub mod telemetry;
 

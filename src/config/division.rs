@@ -8,6 +8,7 @@ use headcount_units::whole;
 
 use super::InvalidSetting;
 use super::values::{self, FromFile, Maybe, optional};
+use crate::plural::counted;
 use headcount_model::{
     BYTE_ORDER_MARK, CounterHistory, CounterName, Division, FirstPlacement, Partition, Partitioning,
 };
@@ -247,9 +248,8 @@ impl DivisionArgs {
         let mut next = self.clone();
         if *next.count.partitions.get_or_insert(Some(of)) != Some(of) {
             return Err(format!(
-                "it has {} partitions: leave out --partitions; headcount repartition changes their \
-                 number",
-                of.count()
+                "it has {}: leave out --partitions; headcount repartition changes their number",
+                counted(of.count().into(), "partition")
             ));
         }
         if let Some(kept) = kept {

@@ -7,6 +7,7 @@ use super::cluster::options_of;
 use super::data_dir::stores::open_existing;
 use super::system::new_life;
 use crate::config::{BrokerArgs, StoreArgs};
+use crate::plural::agree;
 use headcount_auth::ClusterSecret;
 use headcount_log_amqp::{self as amqp, AmqpOptions, Poison, QueueFault, SealOptions, SkipOutcome};
 use headcount_model::CounterName;
@@ -61,8 +62,11 @@ pub async fn skip_poison(
     let mut store = open_existing(store, name.as_str())?;
     let told = |poison: &Poison| {
         format!(
-            "a message of {} bytes at the head of {}: {}",
-            poison.bytes, poison.queue, poison.detail
+            "a message of {} {} at the head of {}: {}",
+            poison.bytes,
+            agree(poison.bytes as u64, "byte", "bytes"),
+            poison.queue,
+            poison.detail
         )
     };
     let (failed, failure) = std::sync::mpsc::channel();

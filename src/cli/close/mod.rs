@@ -32,7 +32,7 @@ fn remedy_of(error: &Error) -> &'static str {
 /// # Errors
 /// Nothing was closed.
 pub async fn close(args: &CloseArgs) -> Result<bool, CloseError> {
-    let style = ProgressStyle::with_template("{spinner} {msg}, {human_pos} readings, {elapsed}");
+    let style = ProgressStyle::with_template("{spinner} {msg}, readings: {human_pos}, {elapsed}");
     let progress = match (style, std::io::stderr().is_terminal()) {
         (Ok(style), true) => ProgressBar::no_length().with_style(style),
         _ => ProgressBar::hidden(),

@@ -16,6 +16,7 @@ use super::batch::{SourceBatch, write_item, write_reading};
 use super::overlaps::Overlaps;
 use super::summary::TimeRange;
 use crate::cli::target::Target;
+use crate::plural::agree;
 
 /// Size in bytes at which a batch is full, far below the service's limit on request bodies.
 const BATCH_BYTES_MAX: usize = 2 * 1024 * 1024;
@@ -108,11 +109,12 @@ impl<'a> Cutter<'a> {
         let repeated = in_other_files - std::mem::replace(&mut self.in_other_files, in_other_files);
         if repeated > 0 && !load.target.is_void() {
             load.report.caution(&format!(
-                "{name}: its files share rows, of which {} count again. That is right for the \
+                "{name}: its files share rows, of which {} {} again. That is right for the \
                  parts of one export. Give overlapping exports as separate arguments, as in \
                  exports/*. Loading again removes no row that has counted twice: the manual has \
                  the remedy under \"A wrong load\"",
-                HumanCount(repeated)
+                HumanCount(repeated),
+                agree(repeated, "counts", "count")
             ));
         }
         if let Some((times, first)) = self.overlaps.end_argument() {

@@ -18,6 +18,7 @@ use serde::{Serialize, Serializer};
 
 use super::LoadArgs;
 use super::amounts::values;
+use crate::plural::counted;
 
 /// How many rows to look up if the responses do not report misses.
 const SAMPLE_ROWS_MAX: usize = 1_000;
@@ -224,20 +225,20 @@ impl Compared {
     /// The comparison's lines in the summary; empty if the service reported nothing.
     pub(super) fn text(self) -> String {
         let rows = match self.expired {
-            None | Some(0) => return self.misses_text("rows"),
+            None | Some(0) => return self.misses_text("row"),
             Some(1) => "1 row was".to_owned(),
             Some(rows) => format!("{} rows were", HumanCount(rows)),
         };
-        let others = self.misses_text("other rows");
+        let others = self.misses_text("other row");
         format!("{rows} expired: dated before the horizon, and counted in no period\n{others}")
     }
 
-    fn misses_text(self, rows: &str) -> String {
+    fn misses_text(self, noun: &str) -> String {
         let counts = self
             .counts()
             .map(|count| format!("{} {}", HumanCount(count.0), count.1));
         let counts = Vec::from_iter(counts).join(", ");
-        let sample = format!("Of a sample of {} {rows}", HumanCount(self.compared));
+        let sample = format!("Of a sample of {}", counted(self.compared, noun));
         match (self.is_sample, counts.is_empty()) {
             (false, true) => String::new(),
             (false, false) => format!("The service may have other totals: {counts}\n"),
@@ -251,10 +252,12 @@ impl Compared {
 
     /// A warning for each kind of miss, with its remedy. `revision` is as for [`correct_it`].
     pub(super) fn warnings(self, revision: Option<u64>) -> Vec<String> {
-        let rows = |count: u64| match (self.is_sample, count) {
-            (true, _) => format!("{count} of {} sampled rows", HumanCount(self.compared)),
-            (false, 1) => "1 row".to_owned(),
-            (false, _) => format!("{} rows", HumanCount(count)),
+        let rows = |count: u64| {
+            if self.is_sample {
+                format!("{count} of {}", counted(self.compared, "sampled row"))
+            } else {
+                counted(count, "row")
+            }
         };
         let conflicting = format!(
             "the service had other amounts, times or dimensions under the same id and revision, \

@@ -44,6 +44,7 @@ use super::doubts::Doubt;
 use super::print::{print, print_json};
 use super::target::Target;
 use crate::node::signals::StopSignals;
+use crate::plural::agree;
 use headcount_client::{ClientError, PublicClient};
 use headcount_import::{Options, ReadError};
 
@@ -96,7 +97,7 @@ pub enum LoadError {
     },
     /// All files were read, and all items were loaded except the rejected ones, which were
     /// reported.
-    #[error("{0} items were rejected")]
+    #[error("{0} {words} rejected", words = agree(*.0, "item was", "items were"))]
     Skipped(u64),
     /// The signal with this number arrived.
     #[error("stopped by signal {0}; running the command again with the same input is safe")]

@@ -6,7 +6,6 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use indicatif::HumanCount;
 use tokio::sync::watch;
 
 use super::batch::SourceBatch;
@@ -14,6 +13,7 @@ use super::report::SHOWN_ROWS_MAX;
 use super::step::{ItemErrors, Step, TOO_LARGE, indexes, step};
 use super::{Load, LoadError};
 use crate::cli::target::Target;
+use crate::plural::counted;
 use headcount_client::{ClientError, FailedPost, PostOutcome, PublicClient, Retries};
 
 /// Posts several batches concurrently.
@@ -145,7 +145,7 @@ impl<'a> Poster<'a> {
             }
             report
                 .progress
-                .set_message(format!("{} items", HumanCount(totals.accepted.get())));
+                .set_message(counted(totals.accepted.get(), "item"));
         }
         if !*in_doubt {
             totals.in_doubt.subtract(items as u64);

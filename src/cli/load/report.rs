@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 
 use super::LoadArgs;
 use crate::cli::print::{print, print_error, print_json_error};
+use crate::plural::agree;
 use crate::telemetry::terminal::shown_on;
 
 /// Rejected rows of one kind that get a line of their own.
@@ -210,7 +211,9 @@ impl Rejected {
         };
         let files = self.ranges.chunk_by(|a, b| a.0 == b.0).map(|ranges| {
             let lines: Vec<String> = ranges.iter().map(range).collect();
-            format!("{}, lines {}", ranges[0].0, lines.join(", "))
+            let count = ranges.iter().map(|(_, first, last)| last - first + 1).sum();
+            let noun = agree(count, "line", "lines");
+            format!("{}, {noun} {}", ranges[0].0, lines.join(", "))
         });
         let rest = self.has_unlisted.then(|| "--json lists all".to_owned());
         let places = files.chain(rest).collect::<Vec<_>>().join("; ");

@@ -6,6 +6,8 @@ use std::collections::BTreeSet;
 
 use headcount_client::{ClientError, PostOutcome};
 
+use crate::plural::agree;
+
 pub(super) const TOO_LARGE: u16 = 413;
 /// Statuses of responses that list faulty items: invalid JSON, and invalid items.
 const NAMING: [u16; 2] = [400, 422];
@@ -73,7 +75,8 @@ fn done(posted: PostOutcome, items: usize) -> Step {
         };
     }
     Step::Refuse(ClientError::Unexpected(format!(
-        "it accepted {accepted} and refused {refused} of {items} items"
+        "it accepted {accepted} and refused {refused} of {items} {}",
+        agree(items as u64, "item", "items")
     )))
 }
 

@@ -15,6 +15,7 @@ use super::amounts::AmountsSummary;
 use super::misses::Compared;
 use super::{Load, LoadError};
 use crate::cli::target::Target;
+use crate::plural::{agree, counted};
 
 /// A number that the reader and the poster share.
 #[derive(Default)]
@@ -83,7 +84,7 @@ pub(super) struct Summary {
     skips: bool,
     #[serde(skip)]
     voids: bool,
-    /// `items` or `readings`.
+    /// `item` or `reading`.
     #[serde(skip)]
     noun: &'static str,
     /// Whether all files were read and posted completely.
@@ -136,9 +137,9 @@ impl Summary {
             skips: args.skip_invalid,
             voids: target.is_void(),
             noun: if target.is_of_readings() {
-                "readings"
+                "reading"
             } else {
-                "items"
+                "item"
             },
             to_the_end: matches!(outcome, Ok(()) | Err(LoadError::Skipped(_))),
             lines: totals.lines.get(),
@@ -184,7 +185,8 @@ impl Summary {
         }
         if self.refused > 0 && !self.dry_run {
             let _ = if self.skips {
-                writeln!(text, "{} items were rejected", HumanCount(self.refused))
+                let words = agree(self.refused, "item was", "items were");
+                writeln!(text, "{} {words} rejected", HumanCount(self.refused))
             } else {
                 writeln!(
                     text,
@@ -193,11 +195,8 @@ impl Summary {
             };
         }
         if self.trimmed > 0 {
-            let lines = HumanCount(self.trimmed);
-            let _ = writeln!(
-                text,
-                "Spaces around fields were removed on {lines} lines of CSV"
-            );
+            let lines = counted(self.trimmed, "line");
+            let _ = writeln!(text, "Spaces around fields were removed on {lines} of CSV");
         }
         text
     }
@@ -208,17 +207,18 @@ impl Summary {
             "Dry run: nothing was posted\n".to_owned()
         } else {
             format!(
-                "{} {} {noun} in {:.1} s ({} {noun}/s) from {} lines read, {} retries\n",
+                "{} {} in {:.1} s ({} {noun}s/s) from {} read, {} {}\n",
                 match (self.to_the_end, self.voids) {
                     (true, false) => "Loaded",
                     (true, true) => "Voided",
                     (false, _) => "Stopped after",
                 },
-                HumanCount(self.items),
+                counted(self.items, noun),
                 self.seconds,
                 HumanCount((self.items as f64 / self.seconds.max(0.001)) as u64),
-                HumanCount(self.lines),
+                counted(self.lines, "line"),
                 HumanCount(self.retries),
+                agree(self.retries, "retry", "retries"),
             )
         }
     }

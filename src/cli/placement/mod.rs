@@ -21,6 +21,7 @@ use super::print::{print, print_json};
 use super::status::{in_time, is_silent};
 use crate::config::DivisionArgs;
 use crate::node::{self, NodeError};
+use crate::plural::counted;
 use args::{ChangeArgs, ChangeOptions, ProgressArgs};
 use headcount_client::{ClientError, CounterStatus, PublicClient};
 use headcount_model::{CounterChange, CounterName};
@@ -177,7 +178,8 @@ fn consequences(next: &DivisionArgs, gone: Option<&CounterName>) -> String {
     let counters = next.counters().present().len();
     let replicas = next.whole().replicas;
     if counters < replicas {
-        text += &format!("Each item is then on {counters} counters instead of {replicas}.\n");
+        let counters = counted(counters as u64, "counter");
+        text += &format!("Each item is then on {counters} instead of {replicas}.\n");
     }
     if let Some(name) = gone {
         text += &format!(

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::plan::{Plan, PlannedReplica};
 use crate::cli::status::is_silent;
+use crate::plural::agree;
 use headcount_client::CounterStatus;
 use headcount_model::{CounterChange, CounterName};
 
@@ -95,7 +96,8 @@ impl<'l> Listed<'l> {
             .any(|replica| moving(replica) == Some(true))
             || former.iter().any(|replica| moving(replica) == Some(false));
         let (stage, done, text) = if let Some(why) = self.not_complete(plan, None) {
-            let text = format!("{copied} of {new} new replicas are complete; {why}");
+            let words = agree(new, "replica is", "replicas are");
+            let text = format!("{copied} of {new} new {words} complete; {why}");
             (Stage::Copying, copied, text)
         } else if is_behind {
             let text = "all replicas are complete; the coordinator switches once it has the change";

@@ -6,13 +6,13 @@
 use std::time::Duration;
 
 use clap::Args;
-use indicatif::HumanCount;
 use thiserror::Error;
 
 use super::progress::Progress;
 use crate::cli::print::{print, print_error};
 use crate::cli::retry::{RetryArgs, remedy, retried};
 use crate::cli::{KeyArgs, UrlArgs};
+use crate::plural::{agree, counted};
 use headcount_client::{ClientError, CounterPurge, PublicClient};
 
 /// The first pause between requests for the progress; it doubles.
@@ -52,8 +52,8 @@ pub enum PurgeError {
     Client(#[from] ClientError),
     /// Not every counter has purged, or none is known.
     #[error(
-        "only {purged} of {stores} stores are purged; see `headcount status`, then run the command \
-         again"
+        "only {purged} of {stores} {} purged; see `headcount status`, then run the command again",
+        agree(*.stores as u64, "store is", "stores are")
     )]
     Incomplete {
         /// The number of purged stores.
@@ -153,7 +153,7 @@ async fn follow(client: &PublicClient, args: Purge) -> Result<Vec<CounterPurge>,
         let purging = counters.iter().filter(|counter| is_purging(counter));
         let text = match purging.fold(0, |sum, counter| counter.keys_left.saturating_add(sum)) {
             0 => "purging".to_owned(),
-            keys => format!("purging: {} keys left to read", HumanCount(keys)),
+            keys => format!("purging: {} left to read", counted(keys, "key")),
         };
         progress.show(text);
         tokio::time::sleep(pause).await;

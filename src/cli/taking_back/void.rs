@@ -16,6 +16,7 @@ use crate::cli::load::{LoadArgs, LoadError, post_files};
 use crate::cli::print::{print, print_json};
 use crate::cli::retry::{RetryArgs, remedy, warn};
 use crate::cli::target::Target;
+use crate::plural::agree;
 use headcount_client::{ClientError, PublicClient};
 use headcount_model::{NameError, TenantName, check_item_id};
 
@@ -113,7 +114,8 @@ pub enum VoidError {
     Files(#[from] LoadError),
     /// A request failed.
     #[error(
-        "{accepted} of {ids} ids were voided{}: {}{}",
+        "{accepted} of {ids} {} voided{}: {}{}",
+        agree(*.ids as u64, "id was", "ids were"),
         if *.in_doubt { ", and others may be" } else { "" },
         with_reason(.error),
         remedy(.error)

@@ -22,6 +22,7 @@ use crate::node::data_dir::stores::{options, refuse_file, verify};
 use crate::node::repartition::{Source, open_sources};
 use crate::node::system::raise_files_limit;
 use crate::node::{LOCAL_COUNTER, Recount};
+use crate::plural::counted;
 use headcount_cluster::partitions::{Tenure, partitions, place};
 use headcount_http::LastBackup;
 use headcount_model::{
@@ -239,7 +240,10 @@ fn beside(dir: &Path) -> Result<Vec<Piece>, CopyError> {
     match partitioning_of(&whole).map(Partitioning::count) {
         Some(found) if found != count => Err(unusable(
             whole.display(),
-            format!("it is of a service with {found} partitions, not {count}; name an empty one"),
+            format!(
+                "it is of a service with {}, not {count}; name an empty one",
+                counted(found.into(), "partition")
+            ),
         )),
         _ => Ok(consistency::pieces(&whole)),
     }

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use super::{CopyError, unusable};
 use crate::node::data_dir::consistency::PartitionOf;
 use crate::node::data_dir::partition_dirs::{is_used, named_dirs, part_of};
+use crate::plural::counted;
 use headcount_cluster::partitions::place;
 use headcount_model::{KEYS_FILE, Partitioning};
 use headcount_store::{LOCK_FILE, StoreError, make_dir};
@@ -130,8 +131,8 @@ pub(crate) fn open(set: &Path, of: Partitioning) -> Result<File, CopyError> {
         _ if is_used(set) => Some("the data of a node".to_owned()),
         Some(found) if found == of => None,
         Some(found) => Some(format!(
-            "a backup of {} partitions, not of {}",
-            found.count(),
+            "a backup of {}, not of {}",
+            counted(found.count().into(), "partition"),
             of.count()
         )),
         None => names
