@@ -1,4 +1,4 @@
-"""Follows docs/operating/kubernetes.md: `follow_manual.py single|cluster PROGRAM DIRECTORY`. The logs stay in DIRECTORY.
+"""Follows docs/operating/kubernetes.md: `follow_manual.py single|cluster PROGRAM DIRECTORY`. Logs stay in DIRECTORY.
 
 Invariant: the commands come from the page. The stage `kubernetes` runs this as root, as the first process of its own
 namespaces, so it reaches no other cluster and leaves no process or mount behind.
@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import shlex
 import shutil
 import subprocess
 import sys
@@ -149,8 +150,25 @@ class Scenario:
         words = blocks("Restore a cluster")[1].split(" -- ")[1].split()
         subprocess.run(self.pods("headcount")[0].command([*words, "--yes"]), check=True, timeout=TIMEOUT_S)
 
+    def manage_backups(self, *headings: str) -> list[str]:
+        """Follows sections that use the job `backup-shell`, and returns the directories left on the volume."""
+        start, stop = blocks("Manage the backup volume")
+        shell(start)
+        [pod] = [pod for pod in list(self.kubelet.pods.values()) if pod.labels.get("job-name") == "backup-shell"]
+        enter = shlex.join(pod.command([]))
+        for heading in headings:
+            print(f"--- {heading}", flush=True)
+            script = blocks(heading)[0].replace("kubectl exec -i job/backup-shell --", enter)
+            shell(script.replace("kubectl exec job/backup-shell --", f"</dev/null {enter}"))
+        shell(stop)
+        self.wait_until_ready()
+        return sorted(path.name for path in pod.sources["backups"].iterdir() if path.name != "lost+found")
+
     def back_up_and_restore(self) -> None:
         follow("Back up")
+        assert self.manage_backups("Copy a backup off the volume", "Remove an old backup") == []
+        # So the restore below reads the copy.
+        assert self.manage_backups("Put a copy back") == ["1"]
         backed_up = self.items
         self.post_and_count()
         if self.is_cluster:
@@ -167,6 +185,7 @@ class Scenario:
         if self.is_cluster:
             self.wait_for_counters(state="complete", items=self.items)
         follow("Back up")
+        assert self.manage_backups("Remove an old backup") == ["2"]
 
     def run(self) -> None:
         self.install()
@@ -194,7 +213,7 @@ def main() -> None:
     os.umask(0o022)
     os.environ.update(PATH=f"{program.parent}:{os.environ['PATH']}", no_proxy="*", NO_PROXY="*")
     shell("ip link set lo up")
-    secrets = shutil.ignore_patterns("amqp-url", "cluster-secret", "keys*", "*.key")
+    secrets = shutil.ignore_patterns("amqp-url", "cluster-secret", "keys*", "*.key", "backup.tar", "backup-copy")
     os.chdir(shutil.copytree(ROOT / "deploy/kubernetes", directory / "manifests", ignore=secrets))
     if kind == "cluster":
         Path("amqp-url").write_text(start_broker(directory) + "\n")

@@ -22,9 +22,12 @@ from typing import Any
 
 from servers import ControlPlane
 
+# Taken from this machine. Debian's slim image has them too, because their packages are essential.
+BASE_TOOLS = ["du", "flock", "mkdir", "rm", "sh", "sleep", "tar"]
+
 
 class Image:
-    """A root directory with the program and its libraries, and the settings of the Dockerfile's last stage."""
+    """A root directory with the program and a few tools, and the settings of the Dockerfile's last stage."""
 
     def __init__(self, root: Path, program: Path, dockerfile: str) -> None:
         stage = dockerfile.rsplit("\nFROM ", 1)[1].replace("\\\n", "")
@@ -33,8 +36,16 @@ class Image:
         self.user = instructions["USER"]
         self.entrypoint = re.findall(r'"(.*?)"', instructions["ENTRYPOINT"])
         self.variables = dict(pair.split("=") for pair in instructions["ENV"].split())
+        self.install(str(program), "/usr/local/bin/headcount")
+        for tool in BASE_TOOLS:
+            self.install(shutil.which(tool) or tool, f"/usr/bin/{tool}")
+        # The shell opens this file as the input of a background command.
+        (self.directory("/dev") / "null").touch()
+
+    def install(self, program: str, path: str) -> None:
+        """Copies a program to `path` in the image, with its shared libraries."""
         libraries = re.findall(r"/\S+", subprocess.check_output(["ldd", program], text=True))
-        for source, target in [(str(program), "/usr/local/bin/headcount"), *zip(libraries, libraries)]:
+        for source, target in [(program, path), *zip(libraries, libraries)]:
             shutil.copy(source, self.directory(os.path.dirname(target)) / os.path.basename(target))
 
     def directory(self, path: str) -> Path:
@@ -72,7 +83,7 @@ class Pod:
         for source in self.container.get("envFrom", []):
             variables.update(self.api.namespaced("GET", f"configmaps/{source['configMapRef']['name']}")["data"])
         fields = {"metadata.name": self.name, "status.podIP": self.address}
-        for variable in self.container["env"]:
+        for variable in self.container.get("env", []):
             if "value" in variable:
                 variables[variable["name"]] = expand(variable["value"], variables)
             else:
@@ -116,7 +127,7 @@ class Pod:
             (path / "..new").replace(path / "..data")
 
     def command(self, words: list[str]) -> list[str]:
-        """The command line that runs `words` in this container."""
+        """The command line that runs `words` in this container. Further arguments are appended to `words`."""
         mounts = [(self.image.root, "/", True), (Path("/proc"), "/proc", True)]
         for mount in self.container["volumeMounts"]:
             mounts.append((self.sources[mount["name"]], mount["mountPath"], mount.get("readOnly", False)))
@@ -129,8 +140,8 @@ class Pod:
         variables = {"PATH": "/usr/local/bin:/usr/sbin:/usr/bin", **self.image.variables, **self.variables}
         pairs = ["=".join(pair).replace("LISTEN=0.0.0.0", f"LISTEN={self.address}") for pair in variables.items()]
         chroot = ["chroot", f"--userspec={user}", f"--groups={self.group or ''}", str(self.image.root)]
-        script.append(["exec", "env", "-i", *pairs, *chroot, *words])
-        return ["unshare", "--mount", "sh", "-ec", "\n".join(map(shlex.join, script))]
+        script.append(["exec", "env", "-i", *pairs, *chroot])
+        return ["unshare", "--mount", "sh", "-ec", "\n".join(map(shlex.join, script)) + ' "$@"', "sh", *words]
 
     def url(self, port_name: str) -> str:
         ports = {port["name"]: port["containerPort"] for port in self.container["ports"]}

@@ -4,4 +4,5 @@ kind: Kustomization
 resources:
   - services.yaml
   - backup.yaml
+  - backup-shell.yaml
   - restore.yaml
