@@ -471,7 +471,8 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
 mod tests {
     use super::*;
     use headcount_model::{Acceptance, Completes, Partition, Partitioning};
-    use headcount_store::{MemoryStore, StoreShape};
+    use headcount_store::StoreShape;
+    use headcount_store::memory::MemoryStore;
 
     #[test]
     #[should_panic(expected = "must be committed before it is acknowledged")]
