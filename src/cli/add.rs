@@ -10,6 +10,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use thiserror::Error;
 
+use super::noun::{counted, counted_as};
 use super::print::{print, print_json};
 use super::retry::{Retry, RetryArgs, remedy, warn};
 use super::target::Target;
@@ -80,7 +81,8 @@ pub enum AddError {
     Client(#[from] ClientError),
     /// A request failed.
     #[error(
-        "{accepted} of {ids} ids were acknowledged{}: {}{}",
+        "{accepted} of {} acknowledged{}: {}{}",
+        counted_as(.ids, "id was", "ids were"),
         if *.in_doubt { ", and others may count (no id counts twice)" } else { "" },
         with_reason(.error),
         remedy(.error)
@@ -198,7 +200,11 @@ pub(super) async fn post(
                 continue;
             }
             Ok(posted) => {
-                let why = format!("it accepted {} of {sent} items", posted.accepted);
+                let why = format!(
+                    "it accepted {} of {}",
+                    posted.accepted,
+                    counted(sent, "item")
+                );
                 (ClientError::Unexpected(why), true)
             }
             Err(failed) => (failed.error, failed.may_count),

@@ -9,6 +9,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 use serde_json::json;
 
+use super::noun::counted;
 use super::print::{print, print_error, print_json};
 use super::{BackupArgs, RestoreArgs};
 pub(super) use crate::node::date;
@@ -176,16 +177,17 @@ fn content(copied: &Copied) -> String {
     let total = copied.total();
     let held = items_and_readings(total.items, total.reading_ids);
     match &*copied.stores {
-        [only] => format!("{held} of {} tenants", only.tenants),
+        [only] => format!("{held} of {}", counted(only.tenants, "tenant")),
         all => format!("{held} in {} partitions", all.len()),
     }
 }
 
 /// Such as `5 items and 7 readings`. Readings are left out if there are none.
 pub(super) fn items_and_readings(items: u64, readings: u64) -> String {
+    let items = counted(items, "item");
     match readings {
-        0 => format!("{items} items"),
-        _ => format!("{items} items and {readings} readings"),
+        0 => items,
+        _ => format!("{items} and {}", counted(readings, "reading")),
     }
 }
 
@@ -201,7 +203,7 @@ pub(super) fn horizon_line(horizon: Horizon) -> String {
 pub(super) fn and_readings(ids: u64) -> String {
     match ids {
         0 => String::new(),
-        _ => format!(", and {ids} readings"),
+        _ => format!(", and {}", counted(ids, "reading")),
     }
 }
 

@@ -7,11 +7,12 @@ use std::collections::BTreeSet;
 use std::io::IsTerminal;
 
 use clap::{Args, ValueEnum};
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::{HumanCount, ProgressBar, ProgressState, ProgressStyle};
 use thiserror::Error;
 
 use super::listing::Layout;
 use super::meter_hint::MeterHint;
+use super::noun::counted;
 use super::print::print;
 use super::retry::{Retry, RetryArgs, remedy, warn};
 use super::{KeyArgs, UrlArgs};
@@ -103,7 +104,11 @@ pub enum ListError {
     #[error("{0}{remedy}", remedy = remedy(.0))]
     Client(#[from] ClientError),
     /// A page failed after this number of tenants.
-    #[error("the list is incomplete after {0} tenants: {1}{remedy}", remedy = remedy(.1))]
+    #[error(
+        "the list is incomplete after {listed}: {1}{remedy}",
+        listed = counted(.0, "tenant"),
+        remedy = remedy(.1)
+    )]
     Incomplete(u64, ClientError),
     /// A page was not exact.
     #[error(
@@ -141,7 +146,7 @@ pub async fn export(args: &ExportArgs) -> Result<bool, ListError> {
         (false, ExportFormat::Csv) => Layout::Csv,
         _ => Layout::Ndjson,
     };
-    let progress = progress_bar();
+    let progress = progress_bar("tenant");
     let listed = list(&args.list, layout, args.json, &progress).await;
     progress.finish_and_clear();
     listed
@@ -231,11 +236,16 @@ fn verdict(exact: bool, missing: BTreeSet<u16>, level: Option<&str>) -> Result<(
     }
 }
 
-pub(super) fn progress_bar() -> ProgressBar {
+/// A spinner that shows how many of `noun` have been listed.
+pub(super) fn progress_bar(noun: &'static str) -> ProgressBar {
     // Rows on a terminal are their own progress.
     if !std::io::stderr().is_terminal() || std::io::stdout().is_terminal() {
         return ProgressBar::hidden();
     }
-    let style = ProgressStyle::with_template("{spinner} {human_pos} tenants, {elapsed}");
-    ProgressBar::no_length().with_style(style.unwrap_or_else(|_| ProgressStyle::default_spinner()))
+    let style = ProgressStyle::with_template("{spinner} {listed}, {msg}{elapsed}");
+    let style = style.unwrap_or_else(|_| ProgressStyle::default_spinner());
+    let listed = move |state: &ProgressState, text: &mut dyn std::fmt::Write| {
+        let _ = text.write_str(&counted(HumanCount(state.pos()), noun));
+    };
+    ProgressBar::no_length().with_style(style.with_key("listed", listed))
 }

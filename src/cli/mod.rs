@@ -23,6 +23,7 @@ mod listing;
 mod load;
 mod manuals;
 mod meter_hint;
+mod noun;
 mod operator;
 mod operator_args;
 mod paths;

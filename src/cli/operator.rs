@@ -8,6 +8,7 @@ use std::io::{BufRead, Write};
 
 use thiserror::Error;
 
+use super::noun::counted_as;
 use super::{AcceptLossArgs, RemakeQueueArgs, RemoveCounterArgs, SealArgs, SkipPoisonArgs, print};
 use crate::node::{self, NodeError, SealOptions};
 use headcount_client::ClientError;
@@ -46,7 +47,8 @@ pub async fn remove_counter(args: &RemoveCounterArgs) -> Result<bool, OperatorEr
         node::remove_counter(&args.broker, args.secret.cluster_secret_file.clone(), name).await?;
     let _ = print(&match messages {
         Some(messages) => {
-            format!("Removed counter {name}; its queue contained {messages} batches.\n")
+            let batches = counted_as(messages, "batch", "batches");
+            format!("Removed counter {name}; its queue contained {batches}.\n")
         }
         None => format!(
             "The broker knew no counter {name}; check the spelling. From now on no counter can use \

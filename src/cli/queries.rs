@@ -11,6 +11,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::meter_hint::MeterHint;
+use super::noun::{counted, counted_as};
 use super::print::{print, print_json};
 use super::retry::{retried, warn};
 use super::{CountArgs, HealthArgs, Purpose};
@@ -171,7 +172,7 @@ fn verify_stores(store: &StoreArgs) -> Result<bool, NodeError> {
             Err(error) => drop(print(&format!("{error}\n"))),
         }
     }
-    let items: u64 = found.iter().map(|part| part.items).sum();
+    let items = counted(found.iter().map(|part| part.items).sum::<u64>(), "item");
     let checksum = found
         .iter()
         .map(|part| part.checksum)
@@ -179,7 +180,7 @@ fn verify_stores(store: &StoreArgs) -> Result<bool, NodeError> {
     let readings = super::backup::and_readings(found.iter().map(|part| part.reading_ids).sum());
     let intact = found.len();
     let total = format!(
-        "{intact} of {count} partitions are here and intact: {items} items{readings}, checksum \
+        "{intact} of {count} partitions are here and intact: {items}{readings}, checksum \
          {checksum:016x}\n"
     );
     if let Some(warning) = unfinished_expiry(&found) {
@@ -230,41 +231,55 @@ fn verify_store(
         let _ = writeln!(text, "{name}\tcount {stored}\trecounted {recounted}");
     }
     let verdict = match report.differences.len() {
-        0 if report.misplaced > 0 => format!("{} belong to other partitions", report.misplaced),
+        0 if report.misplaced > 0 => counted_as(
+            report.misplaced,
+            "belongs to another partition",
+            "belong to other partitions",
+        ),
         0 if report.orphans > 0 => format!(
-            "{} events{} lack their items; `headcount salvage` restores these, and a counter of a \
+            "{}; `headcount salvage` restores these, and a counter of a \
              cluster can start with an empty data directory",
-            report.orphans,
-            if report.voids > 0 { " or voids" } else { "" }
+            orphans(&report)
         ),
         0 if report.is_ledger_wrong => "the totals differ from the events or readings; `headcount \
              salvage` derives them again, and a counter of a cluster can start with an empty data \
              directory"
             .to_owned(),
         0 => "all counts agree".to_owned(),
-        differing => format!("{differing} differ"),
+        differing => counted_as(differing, "differs", "differ"),
     };
     let _ = writeln!(
         text,
-        "{} tenants, {} items: {verdict}",
-        report.tenants, report.items
+        "{}, {}: {verdict}",
+        counted(report.tenants, "tenant"),
+        counted(report.items, "item")
     );
     text.push_str(&beside_items(&report));
     Ok((print(&text) && report.is_right()).then_some(report))
+}
+
+/// Says how many events or voids refer to an item that the store lacks.
+fn orphans(report: &Recount) -> String {
+    let (singular, plural) = match report.voids {
+        0 => ("event lacks its item", "events lack their items"),
+        _ => (
+            "event or void lacks its item",
+            "events or voids lack their items",
+        ),
+    };
+    counted_as(report.orphans, singular, plural)
 }
 
 /// The lines about a store's readings and deletions.
 fn beside_items(report: &Recount) -> String {
     let mut text = String::new();
     if report.reading_ids > 0 {
-        let _ = writeln!(text, "Readings: {} ids.", report.reading_ids);
+        let _ = writeln!(text, "Readings: {}.", counted(report.reading_ids, "id"));
     }
     if report.voids > 0 || report.marks > 0 {
-        let (voids, marks) = (report.voids, report.marks);
-        let _ = writeln!(
-            text,
-            "Not counted: {voids} voided ids, {marks} erased tenants."
-        );
+        let voids = counted(report.voids, "voided id");
+        let marks = counted(report.marks, "erased tenant");
+        let _ = writeln!(text, "Not counted: {voids}, {marks}.");
     }
     text + &super::backup::horizon_line(report.horizon)
 }

@@ -6,6 +6,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 use super::RepartitionArgs;
 use super::backup::{horizon_line, start_of};
+use super::noun::counted;
 use super::print::{print, print_error};
 use crate::node::{self, RepartitionError};
 
@@ -33,10 +34,11 @@ pub fn repartition(args: &RepartitionArgs) -> Result<bool, RepartitionError> {
     if let Some(note) = node::check_dir(&args.store.dir.data_dir)? {
         print_error(&format!("warning: {note}"));
     }
+    let all = if found.items == 1 { "" } else { "all " };
     Ok(print(&format!(
-        "{} has all {} items{}, checksum {:016x}. Start {}, and do not use {} any more.\n{}",
+        "{} has {all}{}{}, checksum {:016x}. Start {}, and do not use {} any more.\n{}",
         args.to.display(),
-        found.items,
+        counted(found.items, "item"),
         super::backup::and_readings(found.reading_ids),
         found.checksum,
         start_of(&args.to, args.into.count()),

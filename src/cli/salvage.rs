@@ -7,6 +7,7 @@ use std::path::Path;
 
 use super::SalvageArgs;
 use super::backup::{date, horizon_line, items_and_readings, start_of};
+use super::noun::{counted, counted_as};
 use super::print::print;
 use super::retry::warn;
 use crate::node::{self, FoundBackup, NodeError, Recount, Salvaged};
@@ -83,22 +84,30 @@ fn findings(salvaged: &Salvaged, found: &Recount) -> String {
         );
     }
     if salvaged.items_doubled > 0 {
-        let doubled = salvaged.items_doubled;
-        let _ = writeln!(
-            text,
-            "{doubled} items had counted twice, and now count once."
+        let doubled = counted_as(
+            salvaged.items_doubled,
+            "item had counted twice, and now counts once",
+            "items had counted twice, and now count once",
         );
+        let _ = writeln!(text, "{doubled}.");
     }
     let (restored, events) = (salvaged.items_restored, salvaged.sightings_lost);
     if restored > 0 {
         let or = if found.voids > 0 { " or voids" } else { "" };
-        let _ = writeln!(
-            text,
-            "{restored} items were restored from their events{or}."
+        let restored = counted_as(
+            restored,
+            "item was restored from its",
+            "items were restored from their",
         );
+        let _ = writeln!(text, "{restored} events{or}.");
     }
     if events > 0 {
-        let _ = writeln!(text, "{events} events could not be read: usage lacks them.");
+        let lost = counted_as(
+            events,
+            "event could not be read: usage lacks it",
+            "events could not be read: usage lacks them",
+        );
+        let _ = writeln!(text, "{lost}.");
     }
     text
 }
@@ -114,8 +123,9 @@ fn summary(
     for (tenant, lost) in node::lost_readings(to, memory_bytes)? {
         let _ = writeln!(
             text,
-            "The tenant {:?} has lost {lost} readings.",
-            tenant.as_str()
+            "The tenant {:?} has lost {}.",
+            tenant.as_str(),
+            counted(lost, "reading")
         );
         readings = readings.saturating_sub(lost);
     }
@@ -132,24 +142,26 @@ fn summary(
     if salvaged.has_horizon && (lost > 0 || !salvaged.damaged.is_empty()) {
         text.push_str(HORIZON_LOST);
     }
-    let kind = if !salvaged.is_loss_mixed {
-        "items"
+    let (singular, plural) = if !salvaged.is_loss_mixed {
+        ("item", "items")
     } else if salvaged.has_taken_back {
-        "items, events, voids or erasures"
+        (
+            "item, event, void or erasure",
+            "items, events, voids or erasures",
+        )
     } else {
-        "items or events"
+        ("item or event", "items or events")
     };
+    let kind = if lost == 1 { singular } else { plural };
     let others = match (may_lack_readings, salvaged.sightings_lost) {
         (true, _) => "readings",
         (false, 0) => "",
         (false, _) => "events",
     };
     let loss = loss(lost, kind, !salvaged.damaged.is_empty(), others);
-    let (to, items, tenants) = (to.display(), found.items, found.tenants);
+    let (to, items, tenants) = (to.display(), found.items, counted(found.tenants, "tenant"));
     let held = items_and_readings(items, readings);
-    Ok(format!(
-        "{text}{to} has {held} of {tenants} tenants; {loss}\n"
-    ))
+    Ok(format!("{text}{to} has {held} of {tenants}; {loss}\n"))
 }
 
 /// What a salvaged directory lacks and what to do about it.

@@ -12,7 +12,7 @@ use std::io::IsTerminal;
 use std::sync::Arc;
 
 use headcount_client::{ClientError, MeterRequest, PublicClient, ReadingsPage};
-use indicatif::{HumanCount, ProgressBar, ProgressStyle};
+use indicatif::{HumanCount, ProgressBar};
 use jiff::Timestamp;
 use thiserror::Error;
 
@@ -20,6 +20,7 @@ pub use self::args::{ReadingsArgs, ReadingsFormat};
 use self::layout::Layout;
 use self::pages::{ListReader, Pages};
 use super::export::{progress_bar, read_page};
+use super::noun::{counted, counted_as};
 use super::print::print;
 use super::retry::{period_error, warn};
 use super::usage::{ERASED_READINGS, NO_TENANTS, names, unknown_name};
@@ -31,7 +32,11 @@ pub enum ReadingsError {
     #[error("{why}", why = period_error(.0))]
     Client(#[from] ClientError),
     /// A page failed after this number of readings.
-    #[error("the list is incomplete after {0} readings: {why}", why = period_error(.1))]
+    #[error(
+        "the list is incomplete after {listed}: {why}",
+        listed = counted(.0, "reading"),
+        why = period_error(.1)
+    )]
     Incomplete(u64, ClientError),
     /// A page was not exact.
     #[error(
@@ -70,9 +75,9 @@ pub async fn readings(args: &ReadingsArgs) -> Result<bool, ReadingsError> {
         warn(&hint, args.json);
     }
     if list.without_id > 0 && args.layout() == ReadingsFormat::Ndjson {
-        let count = HumanCount(list.without_id);
+        let subject = counted_as(HumanCount(list.without_id), "reading has", "readings have");
         let why = "the service keeps only its hash, and load --readings refuses such rows";
-        warn(&format!("{count} readings have no id: {why}"), args.json);
+        warn(&format!("{subject} no id: {why}"), args.json);
     }
     let may_be_inexact = args.list.consistency.as_deref() == Some("eventual");
     match (list.missing.is_empty(), list.exact || may_be_inexact) {
@@ -101,11 +106,7 @@ struct List<'a> {
 
 impl<'a> List<'a> {
     fn new(args: &'a ReadingsArgs) -> Result<Self, ClientError> {
-        let progress = progress_bar();
-        let template = "{spinner} {human_pos} readings, {msg}{elapsed}";
-        if let Ok(style) = ProgressStyle::with_template(template) {
-            progress.set_style(style);
-        }
+        let progress = progress_bar("reading");
         let (bar, json) = (progress.clone(), args.json);
         let reader = ListReader {
             client: PublicClient::new(&args.list.node.url)?.with_key(&args.list.key.key)?,
@@ -177,8 +178,8 @@ impl<'a> List<'a> {
         }
         if page.next_cursor.is_none() && self.args.tenant.is_none() {
             self.tenants += 1;
-            let tenants = HumanCount(self.tenants);
-            self.progress.set_message(format!("{tenants} tenants, "));
+            let tenants = counted(HumanCount(self.tenants), "tenant");
+            self.progress.set_message(format!("{tenants}, "));
         }
     }
 

@@ -30,6 +30,7 @@ use self::pager::print_pages;
 pub(super) use self::pager::read_shrinking;
 pub(super) use self::table::date;
 use super::export::progress_bar;
+use super::noun::counted;
 use super::retry::period_error;
 
 /// Why the usage is not what was asked for.
@@ -39,7 +40,11 @@ pub enum UsageError {
     #[error("{why}", why = period_error(.0))]
     Client(#[from] ClientError),
     /// A page failed after this number of tenants.
-    #[error("the usage is incomplete after {0} tenants: {why}", why = period_error(.1))]
+    #[error(
+        "the usage is incomplete after {listed}: {why}",
+        listed = counted(.0, "tenant"),
+        why = period_error(.1)
+    )]
     Incomplete(u64, ClientError),
     /// An answer was not exact.
     #[error(
@@ -67,7 +72,7 @@ pub enum UsageError {
 pub async fn usage(args: &UsageArgs) -> Result<bool, UsageError> {
     let progress = match args.tenant {
         Some(_) => ProgressBar::hidden(),
-        None => progress_bar(),
+        None => progress_bar("tenant"),
     };
     let printed = match &args.meter {
         Some(meter) => print_pages(args, MeterReport::new(args, meter)?, &progress).await,

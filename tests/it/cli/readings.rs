@@ -139,7 +139,7 @@ fn incomplete_and_inexact_lists_fail_and_an_outage_is_retried() {
         (page(json!({"tenant": "b"})), "another tenant"),
         (page(json!({"readings": [5]})), "not a reading"),
         (first.clone(), "repeats a page"),
-        (problem(403), "incomplete after 1 readings"),
+        (problem(403), "incomplete after 1 reading:"),
     ] {
         let (url, _) = scripted(vec![first.clone(), second]);
         failure(&url, "readings a --format ndjson", why);

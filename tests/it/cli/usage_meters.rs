@@ -142,7 +142,7 @@ fn mistakes_and_incomplete_answers_fail() {
         (rest("a", false), "is not exact"),
         (rest("b", true), "has not begun"),
         (first.clone(), "repeats a page"),
-        (problem(403), "incomplete after 1 tenants"),
+        (problem(403), "incomplete after 1 tenant:"),
     ] {
         let (url, _) = scripted(vec![first.clone(), second]);
         let printed = failure(&url, "usage --meter m --by d --format ndjson", why);

@@ -33,7 +33,8 @@ async fn a_backup_under_load_is_restored_with_every_acknowledged_item() {
     assert_eq!(node.post(&items("asd", 3_000, 1_000)).await.status, 200);
     let made = run(&["restore", "--from", &to, "--data-dir", &restored]);
     assert!(
-        made.stdout.starts_with("Restored 3000 items of 1 tenants"),
+        made.stdout
+            .starts_with("Restored 3000 items of 1 tenant to"),
         "{}",
         made.stderr
     );

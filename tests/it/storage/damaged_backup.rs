@@ -135,6 +135,7 @@ async fn check_report(report: &str, data_dir: &Path) -> u64 {
         let line = format!("The tenant {tenant:?} has lost");
         match READINGS / 2 - kept {
             0 => assert!(!report.contains(&line), "{report}"),
+            1 => assert!(report.contains(&format!("{line} 1 reading.")), "{report}"),
             lost => assert!(
                 report.contains(&format!("{line} {lost} readings")),
                 "{report}"

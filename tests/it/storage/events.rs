@@ -63,14 +63,14 @@ async fn events_are_backed_up_and_restored() {
         dir,
         "verify --data-dir folder",
         0,
-        "1 tenants, 515 items: all counts agree",
+        "1 tenant, 515 items: all counts agree",
     );
     let node = serve_fixture(&dir.join("folder")).await;
     let back_up = format!("backup --url {} --to new", node.url());
-    assert_output(dir, &back_up, 0, ": 515 items of 1 tenants");
+    assert_output(dir, &back_up, 0, ": 515 items of 1 tenant.");
     for (from, to) in [("new", "a"), ("whole.backup", "b")] {
         let restore = format!("restore --from {from} --data-dir {to}");
-        assert_output(dir, &restore, 0, "Restored 515 items of 1 tenants");
+        assert_output(dir, &restore, 0, "Restored 515 items of 1 tenant to");
         serve_fixture(&dir.join(to)).await;
     }
 }
@@ -124,7 +124,7 @@ async fn salvage_restores_items_from_their_events() {
         1,
         " of 500 items cannot be read",
     );
-    let told = "from their events.\nnew has 515 items of 1 tenants; nothing is missing. Start";
+    let told = "from their events.\nnew has 515 items of 1 tenant; nothing is missing. Start";
     assert_output(dir, "salvage --data-dir folder --to new", 0, told);
     assert_output(dir, "verify --data-dir new", 0, "all counts agree");
     serve_fixture(&dir.join("new")).await;

@@ -118,7 +118,7 @@ async fn a_full_disk_keeps_reading_and_posts_resume() {
 #[track_caller]
 fn assert_verifies(data_dir: &Path, items: u64) {
     let verified = run(&["verify", "--data-dir", &data_dir.display().to_string()]);
-    let expected = format!("1 tenants, {items} items: all counts agree\n");
+    let expected = format!("1 tenant, {items} items: all counts agree\n");
     assert_eq!(verified.stdout, expected, "{}", verified.stderr);
 }
 

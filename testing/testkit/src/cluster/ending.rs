@@ -265,7 +265,11 @@ impl Cluster {
                         .split("Readings: ")
                         .next()
                         .unwrap_or_default(),
-                    format!("{tenants} tenants, {items} items: all counts agree\n"),
+                    format!(
+                        "{tenants} tenant{}, {items} item{}: all counts agree\n",
+                        if tenants == 1 { "" } else { "s" },
+                        if items == 1 { "" } else { "s" }
+                    ),
                     "{report}"
                 ),
             }
