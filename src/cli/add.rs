@@ -99,8 +99,8 @@ pub enum AddError {
     },
 }
 
-/// The text of an error about ids of one tenant. They were checked, so the service rejects all for
-/// one reason, such as the tenant's erasure.
+/// Formats an error with the first item's reason. The ids belong to one tenant and were validated
+/// locally, so the service rejects all for the same reason, such as an erased tenant.
 pub(super) fn with_reason(error: &ClientError) -> String {
     if let ClientError::Refused {
         status,
@@ -168,9 +168,9 @@ pub async fn add(args: &AddArgs) -> Result<bool, AddError> {
 
 /// Why not all items were acknowledged.
 pub(super) struct Stop {
-    /// The number of those that were.
+    /// The number of acknowledged items.
     pub accepted: usize,
-    /// Whether others may count.
+    /// Whether unacknowledged items may have been counted too.
     pub in_doubt: bool,
     pub error: ClientError,
 }

@@ -17,12 +17,12 @@ use crate::node::{self, BackupSummary, Copied, CopyError};
 use headcount_calendar::UtcTime;
 use headcount_model::Horizon;
 
-/// Standard input or standard output instead of a directory.
+/// The path argument that selects standard input or standard output.
 const STREAM: &str = "-";
 
 /// The summary in JSON.
 #[derive(Serialize)]
-struct Told<'a> {
+struct JsonSummary<'a> {
     counter: &'a str,
     tenants: u64,
     items: u64,
@@ -32,7 +32,7 @@ struct Told<'a> {
     taken_at_ms: u64,
 }
 
-impl<'a> From<&'a BackupSummary> for Told<'a> {
+impl<'a> From<&'a BackupSummary> for JsonSummary<'a> {
     fn from(summary: &'a BackupSummary) -> Self {
         Self {
             counter: &summary.counter,
@@ -47,11 +47,11 @@ impl<'a> From<&'a BackupSummary> for Told<'a> {
 }
 
 fn print_as_json(copied: &Copied) -> bool {
-    let mut told = json!(Told::from(&copied.total()));
-    told["service"] = json!(copied.service.name());
-    told["stores"] = json!(Vec::from_iter(copied.stores.iter().map(Told::from)));
-    told["warnings"] = json!(copied.warnings);
-    print_json(&told)
+    let mut summary = json!(JsonSummary::from(&copied.total()));
+    summary["service"] = json!(copied.service.name());
+    summary["stores"] = json!(Vec::from_iter(copied.stores.iter().map(JsonSummary::from)));
+    summary["warnings"] = json!(copied.warnings);
+    print_json(&summary)
 }
 
 /// The lowest priority of a process.
@@ -62,7 +62,7 @@ const NICE: i32 = 19;
 /// # Errors
 /// The node refuses, the connection breaks, or the backup can't be written.
 pub async fn backup(args: &BackupArgs) -> Result<bool, CopyError> {
-    // The service may run on this machine, and its clients wait. A refusal only costs them time.
+    // Yield the CPU to a service on the same machine. A failure only slows that service's clients.
     let _ = rustix::process::setpriority_process(None, NICE);
     let secret = args.secret.cluster_secret_file.as_ref();
     let from = (args.node.url.as_str(), args.counter.as_ref());

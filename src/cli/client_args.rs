@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_of_this_machine_is_asked_where_its_environment_says_it_listens() {
+    fn default_url_follows_the_listen_address() {
         for (listen, url) in [
             (None, "http://localhost:3000"),
             (Some(""), "http://localhost:3000"),

@@ -24,16 +24,16 @@ use headcount_client::{ClientError, PublicClient};
 use headcount_net::SocketAddress;
 
 const HISTORY_DAYS: i64 = 120;
-/// Users sign up this long before the history too, so that it does not begin without regulars.
+/// Sign-ups start this many days before the history, so that day 0 has returning users.
 const EARLIER_DAYS: i64 = 90;
 const DAY_SECONDS: i64 = 86_400;
 
-/// Retries also let a service that is stopped while it is filled end without an error.
+/// Retrying also avoids a spurious error if the user stops the demo while data is being loaded.
 const RETRY: RetryArgs = RetryArgs {
     retry_for_s: Duration::from_secs(10),
 };
 
-/// Each tenant, with its sign-ups in 100 working days, at the pace of the first day and of today.
+/// Each tenant, with its sign-up rate (per 100 working days) on the first day and today.
 const TENANTS: [(&str, i64, i64); 6] = [
     ("demo-shop", 900, 2_200),
     ("demo-chat", 50, 2_000),
@@ -77,7 +77,7 @@ pub struct DemoArgs {
     pub insecure: bool,
 }
 
-/// Why there is no demo.
+/// Why the demo failed to start.
 #[derive(Debug, Error)]
 pub(crate) enum DemoError {
     #[error("can't make a temporary directory: {0}; set TMPDIR to a writable directory")]
@@ -88,7 +88,7 @@ pub(crate) enum DemoError {
     Post(#[from] ClientError),
 }
 
-/// The data of a demo, which are deleted when it is dropped.
+/// The demo's temporary directory, deleted on drop.
 pub(crate) struct Demo(TempDir);
 
 impl Demo {
@@ -96,7 +96,7 @@ impl Demo {
         Ok(Self(TempDir::with_prefix("headcount-demo-")?))
     }
 
-    /// Stops the service when its terminal closes. Any other would take that for a reload.
+    /// Stops the demo when its terminal closes. A regular node treats SIGHUP as a reload.
     pub(crate) async fn stop_at_hangup(&self) -> Infallible {
         if let Ok(mut hangups) = signal(SignalKind::hangup()) {
             hangups.recv().await;
@@ -105,7 +105,7 @@ impl Demo {
         std::future::pending().await
     }
 
-    /// The settings of its service.
+    /// The demo service's settings, which ignore the environment.
     pub(crate) fn settings(&self, args: &DemoArgs) -> Result<ServeArgs, DemoError> {
         let defaults = ServeArgs::augment_args(Command::new("demo"))
             .mut_args(|arg| arg.env(None::<&str>))
@@ -117,7 +117,7 @@ impl Demo {
         Ok(settings)
     }
 
-    /// Posts the events and readings to its service at `url`, then prints where to see them.
+    /// Posts the generated events and readings to `url`, then prints how to view them.
     pub(crate) async fn fill(&self, url: &str) -> Result<(), DemoError> {
         let client = PublicClient::past_proxies(url)?;
         let now = Timestamp::now().as_second();
@@ -238,12 +238,12 @@ fn date_of(day: i64, now: i64) -> (i64, bool) {
     (date, matches!(date % 7, 2 | 3))
 }
 
-/// What a number has reached on `day` of its even way from `first` to `last`.
+/// Interpolates linearly between `first` (day 0) and `last` (today).
 fn between(first: i64, last: i64, day: i64) -> i64 {
     first + (last - first) * day / HISTORY_DAYS
 }
 
-/// A number from 0 that looks random, and depends only on `seed`.
+/// A non-negative pseudo-random number that depends only on `seed`.
 fn noise(seed: [i64; 4]) -> i64 {
     (BuildHasherDefault::<DefaultHasher>::new().hash_one(seed) >> 1).cast_signed()
 }

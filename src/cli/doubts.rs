@@ -1,6 +1,7 @@
-//! Notices a void that most likely misses: items and readings have separate ids.
+//! Warns of a void that probably matches nothing, since items and readings have separate ids.
 //!
-//! Invariant: it only warns. A void may come before what it takes back, and its key need not read.
+//! Invariant: the check never blocks a void. A void may arrive before the id that it cancels, and
+//! the API key may lack the read scope.
 
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use crate::cli::target::Target;
 /// How long the reads may delay a void.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// What a read before the void shows of a tenant.
+/// Why a void probably matches nothing in a tenant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Doubt {
     NoItems,
@@ -22,7 +23,7 @@ pub(super) enum Doubt {
 }
 
 impl Doubt {
-    /// Reads the tenant, before anything of it is voided as `target`.
+    /// Checks whether the tenant has data of the kind that `target` voids. Call before voiding.
     pub(super) async fn of(client: &PublicClient, tenant: &str, target: Target) -> Option<Self> {
         let has_readings = async || Some(!client.meters(tenant).await.ok()?.is_empty());
         let doubt = async {

@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_tells_errors_as_it_logs() {
+    fn node_errors_use_the_log_format() {
         for (args, on_terminal, elsewhere) in [
             ("", ErrorFormat::Text, ErrorFormat::LogLine),
             ("--listen x", ErrorFormat::Text, ErrorFormat::LogLine),
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn other_commands_tell_text_unless_they_print_json() {
+    fn client_errors_are_text_unless_json_is_requested() {
         for terminal in [true, false] {
             assert_eq!(
                 format_of("load a --json", None, terminal),

@@ -21,7 +21,7 @@ use headcount_client::{ClientError, PublicClient, TenantsPage, TenantsRequest};
 /// Tenants in a page; the limit of the API. A counter scans all its recent tenants for each page,
 /// however small.
 const PAGE_TENANTS: usize = 10_000;
-/// Tenants in a page that every release allows.
+/// A page size that every release accepts.
 const SMALL_PAGE_TENANTS: usize = 1_000;
 
 /// Which tenants to list, and from where.
@@ -97,7 +97,7 @@ pub enum ExportFormat {
     Ndjson,
 }
 
-/// Why a list is not what was asked for.
+/// Why a list of tenants failed, or is incomplete or inexact.
 #[derive(Debug, Error)]
 pub enum ListError {
     /// Nothing was listed.
@@ -163,7 +163,7 @@ async fn list(
     let terminal = std::io::stdout().is_terminal();
     let tell = |text: &str| progress.suspend(|| warn(text, json));
     let (mut listed, mut exact, mut missing) = (0, true, BTreeSet::new());
-    // The head waits for the first page: a failure must not leave what looks like an empty list.
+    // Print the header with the first page, so that a failure never looks like an empty list.
     let mut head = layout.head();
     let mut has_items = false;
     loop {
@@ -195,7 +195,7 @@ async fn list(
     }
 }
 
-/// Reads one page. If it has to make the request smaller, that also holds for later pages.
+/// Reads one page, with retries. A reduced page size stays in `request` for later pages.
 pub(super) async fn read_page(
     client: &PublicClient,
     request: &mut TenantsRequest,
@@ -219,7 +219,7 @@ pub(super) async fn read_page(
     }
 }
 
-/// An earlier release refuses a large page, and any may lack the memory or the time for one.
+/// Older servers reject large pages with 400; any server may run out of memory or time (5xx).
 fn small_page_may_help(error: &ClientError) -> bool {
     matches!(
         error,
@@ -238,7 +238,7 @@ fn verdict(exact: bool, missing: BTreeSet<u16>, level: Option<&str>) -> Result<(
 
 /// A spinner that shows how many of `noun` have been listed.
 pub(super) fn progress_bar(noun: &'static str) -> ProgressBar {
-    // Rows on a terminal are their own progress.
+    // Rows printed to a terminal already show progress.
     if !std::io::stderr().is_terminal() || std::io::stdout().is_terminal() {
         return ProgressBar::hidden();
     }

@@ -25,7 +25,7 @@ const GROUPS: [(&str, &str); 5] = [
 
 const HEAD: &str = "{before-help}{about-with-newline}\n{usage-heading} {usage}\n\n";
 
-/// Gives the parser of the whole command line its layout.
+/// Applies the help layout to the top-level parser.
 pub(super) fn laid_out(parser: Command) -> Command {
     let bold = parser.get_styles().get_header();
     let mut body = String::new();

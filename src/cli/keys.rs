@@ -188,7 +188,7 @@ fn tenant(text: &str) -> Result<TenantName, String> {
 }
 
 fn prefix(text: &str) -> Result<String, String> {
-    // `key list` shows prefixes so.
+    // `key list` shows a prefix with a trailing `*`, which users may copy.
     if text.ends_with('*') {
         return Err("a prefix is not a pattern: leave out the *".to_owned());
     }

@@ -1,6 +1,6 @@
 //! The text of a list of tenants, in each of its formats.
 //!
-//! Invariant: a name is data. A spreadsheet does not compute it, and a terminal does not obey it.
+//! Invariant: names are escaped, so they never act as spreadsheet formulas or terminal commands.
 
 use std::borrow::Cow;
 use std::fmt::Write;
@@ -13,7 +13,7 @@ pub(super) use headcount_model::csv_field;
 /// A format of the list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Layout {
-    /// Lines like those of `headcount count`.
+    /// Tab-separated lines, as `headcount count` prints.
     Text,
     /// One JSON object.
     Json,
@@ -22,7 +22,7 @@ pub(super) enum Layout {
 }
 
 impl Layout {
-    /// What comes before the first row.
+    /// The header of the list.
     pub(super) fn head(self) -> &'static str {
         match self {
             Self::Csv => "tenant,count\n",
@@ -31,7 +31,7 @@ impl Layout {
         }
     }
 
-    /// The rows of a page, which follow `before` others.
+    /// Formats a page of rows. `before` is the number of rows already printed.
     pub(super) fn rows(self, rows: &[TenantCount], before: u64, terminal: bool) -> String {
         let mut text = String::new();
         for (row, index) in rows.iter().zip(before..) {
@@ -49,7 +49,7 @@ impl Layout {
         text
     }
 
-    /// What comes after the last row of a complete list.
+    /// The footer of a complete list.
     pub(super) fn tail(self, exact: bool) -> String {
         match self {
             Self::Json => format!("],\"exact\":{exact}}}\n"),
@@ -58,8 +58,9 @@ impl Layout {
     }
 }
 
-/// Escapes control characters as JSON does, so JSON keeps its meaning. Those that set the direction
-/// of text are valid in names, and are escaped only for a terminal, where they can reverse a count.
+/// Escapes control characters in JSON syntax, so JSON output keeps its meaning. Bidirectional
+/// controls are valid in names, and are escaped only on a terminal, where they could reverse the
+/// digits of a count.
 pub(super) fn visible(text: &str, terminal: bool) -> Cow<'_, str> {
     escaped(text, |character| {
         character.is_control() || terminal && turns_text(character)

@@ -86,7 +86,7 @@ const HELP: [&str; 4] = ["-h", "--help", "-V", "--version"];
 /// text, with colours and suggestions.
 ///
 /// # Errors
-/// The line for an invalid argument or setting.
+/// A one-line message about an invalid argument or setting.
 pub fn parse(args: impl IntoIterator<Item = OsString>) -> (ErrorFormat, Result<Command, String>) {
     let sources = Sources::new(
         with_command(args.into_iter().collect()),
@@ -116,7 +116,7 @@ fn command_of(sources: &Sources, format: ErrorFormat) -> Result<Command, String>
     let parsed = matches.and_then(|matches| CommandLine::from_arg_matches(&matches));
     match (parsed, sources.fault()) {
         (Err(error), _) if !error.use_stderr() => error.exit(),
-        // Without its settings, others may seem to be missing.
+        // Report an unusable source first: it can make required settings appear missing.
         (_, Some(fault)) => Err(fault.clone()),
         (Ok(CommandLine { command }), None) => match command.check() {
             Ok(()) => Ok(command),
@@ -128,10 +128,10 @@ fn command_of(sources: &Sources, format: ErrorFormat) -> Result<Command, String>
     }
 }
 
-/// The first line of an error of clap. If errors are printed as text, it ends the process.
+/// Returns the first line of a clap error. In text format, prints the error and exits instead.
 fn rejected(mut error: clap::Error, format: ErrorFormat) -> String {
     for kind in [ContextKind::InvalidArg, ContextKind::InvalidSubcommand] {
-        // It may be a URL with a password that lacks its flag.
+        // The argument may be a URL with a password, passed without its flag.
         if error
             .get(kind)
             .is_some_and(|value| value.to_string().contains('@'))

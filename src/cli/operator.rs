@@ -111,7 +111,7 @@ pub async fn remake_queue(args: &RemakeQueueArgs) -> Result<bool, OperatorError>
     Ok(remade)
 }
 
-/// Seals a cluster. Returns whether all of its nodes know it.
+/// Seals a cluster. Returns whether every node has confirmed the seal.
 ///
 /// # Errors
 /// [`OperatorError`].
@@ -170,7 +170,7 @@ pub async fn accept_loss(args: &AcceptLossArgs) -> Result<bool, OperatorError> {
         return Ok(false);
     }
     let receipt = client.accept(&request).await?;
-    let _ = print(&told(&receipt));
+    let _ = print(&describe_receipt(&receipt));
     Ok(true)
 }
 
@@ -239,7 +239,8 @@ fn one_range(plan: &LossPlan, epoch: &str, range: &str) -> Result<LossRequest, S
     })
 }
 
-/// No node can see into a former broker, so the plan is the same whether or not it was drained.
+/// Manual checks before accepting a loss. Nodes cannot inspect a former broker, so the plan does
+/// not show whether that broker was drained.
 const CHECK_FIRST: &str = "\
     First bring back every counter and every disk that can still come back.\n\
     If the cluster has changed brokers, this list cannot show acknowledged posts that wait on the \
@@ -302,7 +303,7 @@ fn left_out(plan: &LossPlan) -> String {
 }
 
 /// What was accepted, and the state of the counters afterwards.
-fn told(receipt: &LossReceipt) -> String {
+fn describe_receipt(receipt: &LossReceipt) -> String {
     let mut text = String::from("Accepted.\n");
     for loss in &receipt.accepted.missing {
         text.push_str(&format!(
@@ -360,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_sent_back_is_what_was_shown() {
+    fn the_request_matches_the_displayed_plan() {
         let request = everything(&plan());
         assert_eq!(request.missing, plan().missing);
         let named: Vec<_> = request.counters.iter().collect();
@@ -392,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn one_range_names_no_counter_and_nothing_that_may_still_come() {
+    fn a_single_range_excludes_counters_and_pending_batches() {
         let epoch = Epoch(7).to_string();
         let request = one_range(&plan(), &epoch, "3-4").expect("planned");
         assert_eq!((request.missing[0].first, request.missing[0].last), (3, 4));
@@ -407,14 +408,14 @@ mod tests {
     }
 
     #[test]
-    fn a_receipt_tells_who_is_complete_who_is_not_and_why() {
+    fn the_receipt_lists_complete_and_incomplete_counters() {
         let receipt = LossReceipt {
             accepted: everything(&plan()),
             now_complete: vec!["c1".into(), "c4".into()],
             still_incomplete: vec![("c2".into(), "it was restarted".into())],
             not_heard: vec!["c3".into()],
         };
-        let text = told(&receipt);
+        let text = describe_receipt(&receipt);
         for shown in [
             "Batches 2-5 of epoch",
             "Complete: c1, c4.",

@@ -1,19 +1,19 @@
 //! Refuses a URL where the command line means a path.
 //!
-//! Invariant: it knows paths by the names of their values in the help, so it holds for every
-//! command. Otherwise `s3://bucket/x` would silently be the local folder `s3:`.
+//! Invariant: path arguments are recognized by their value names in the help, so the check covers
+//! every command. Without the check, `s3://bucket/x` would silently mean the local folder `s3:`.
 
 use clap::{Arg, ArgMatches, Command};
 
 use crate::config::Sources;
 
-/// What the help calls the value of an argument that is a path.
+/// The clap value names that mark an argument as a path.
 const VALUE_NAMES: [&str; 3] = ["DIRECTORY", "FILE", "PATH"];
 
 const IS_URL: &str = "it must be a path on this machine, not a URL; use a mount, or copy the \
     files with a tool such as restic. For a local folder of that name, put ./ before it";
 
-/// Checks the arguments of a command, and those of its subcommand.
+/// Checks the path arguments of a command and, recursively, its subcommand.
 pub(super) fn refuse_urls(
     command: &Command,
     matches: &ArgMatches,
@@ -24,7 +24,7 @@ pub(super) fn refuse_urls(
         if let Some(scheme) = values.find_map(|path| scheme_of(path.to_str()?)) {
             return Err(match arg.get_long() {
                 Some(key) => sources.line(key, IS_URL),
-                // The rest may have a password.
+                // Show only the scheme: the rest of the URL may contain a password.
                 None => format!("an argument begins with {scheme}:/, but {IS_URL}"),
             });
         }
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn each_argument_of_the_type_of_a_path_is_named_as_one() {
+    fn every_path_argument_has_a_path_value_name() {
         let mut commands = vec![CommandLine::command()];
         let path = clap::value_parser!(PathBuf).type_id();
         while let Some(command) = commands.pop() {

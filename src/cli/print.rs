@@ -1,7 +1,7 @@
 //! Output of commands to standard output and standard error.
 //!
-//! Invariant: if the reader closes the pipe, only the writing stops. A terminal obeys nothing that
-//! is in a text.
+//! Invariant: a closed pipe stops the output, not the process. Control characters are escaped
+//! before they reach a terminal.
 
 use std::io::{self, ErrorKind, Write};
 

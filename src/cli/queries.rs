@@ -1,4 +1,4 @@
-//! `headcount count`, `health` and `verify`: commands that print what is there.
+//! `headcount count`, `health` and `verify`: read-only commands that print counts or a status.
 //!
 //! Invariant: standard output has one line per result, or one JSON object. A count that is not
 //! exact is marked, and every difference of a recount is listed.
@@ -37,7 +37,8 @@ struct Row {
     erased: bool,
 }
 
-/// Prints the counts of tenants. Returns whether they were written, and are as exact as asked for.
+/// Prints the counts of tenants. Returns whether the output was written and the counts meet the
+/// requested consistency.
 ///
 /// # Errors
 /// The coordinator does not return the counts.
@@ -86,7 +87,7 @@ pub async fn count(args: CountArgs) -> Result<bool, ClientError> {
     Ok(is_as_asked)
 }
 
-/// What follows a count in its line: nothing if it is exact.
+/// The suffix that marks an inexact count; empty for an exact count.
 pub(super) fn exactness(row: &TenantCount) -> String {
     match (row.exact, &*row.missing_partitions) {
         (true, _) => String::new(),
@@ -97,7 +98,7 @@ pub(super) fn exactness(row: &TenantCount) -> String {
 
 /// Prints the status that a node reports. Returns whether it was written.
 ///
-/// It serves as a health check where there is no other HTTP client, as in small containers.
+/// This command is the health check for containers that have no other HTTP client.
 ///
 /// # Errors
 /// The node is not healthy or does not answer.
@@ -189,7 +190,8 @@ fn verify_stores(store: &StoreArgs) -> Result<bool, NodeError> {
     Ok(print(&total) && intact == dirs.len())
 }
 
-/// A warning if the horizons of partitions differ. Answers are right then, but expired texts stay.
+/// A warning if the partitions have different expiry horizons. Queries are still correct in that
+/// state, but the text of expired readings remains on disk.
 fn unfinished_expiry(partitions: &[Recount]) -> Option<String> {
     let horizons = || partitions.iter().map(|part| part.horizon);
     let greatest = horizons().max()?;
@@ -254,7 +256,7 @@ fn verify_store(
         counted(report.tenants, "tenant"),
         counted(report.items, "item")
     );
-    text.push_str(&beside_items(&report));
+    text.push_str(&readings_and_deletions(&report));
     Ok((print(&text) && report.is_right()).then_some(report))
 }
 
@@ -271,7 +273,7 @@ fn orphans(report: &Recount) -> String {
 }
 
 /// The lines about a store's readings and deletions.
-fn beside_items(report: &Recount) -> String {
+fn readings_and_deletions(report: &Recount) -> String {
     let mut text = String::new();
     if report.reading_ids > 0 {
         let _ = writeln!(text, "Readings: {}.", counted(report.reading_ids, "id"));

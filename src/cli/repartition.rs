@@ -1,6 +1,6 @@
 //! `headcount repartition`.
 //!
-//! Invariant: it changes nothing that exists.
+//! Invariant: the source directory is never modified.
 
 use indicatif::{ProgressBar, ProgressStyle};
 
@@ -16,9 +16,9 @@ use crate::node::{self, RepartitionError};
 /// # Errors
 /// [`RepartitionError`].
 pub fn repartition(args: &RepartitionArgs) -> Result<bool, RepartitionError> {
-    // It is drawn on a terminal only.
+    // The bar is drawn only on a terminal.
     let bar = ProgressBar::no_length();
-    // Numbers of keys would pass for numbers of items.
+    // Show only a percentage: a count of store keys would be mistaken for a count of items.
     if let Ok(style) = ProgressStyle::with_template("{wide_bar} {percent} %") {
         bar.set_style(style);
     }

@@ -1,4 +1,4 @@
-//! The flag for retries, and what a command says about them.
+//! The `--retry-for-s` flag, and the messages about retries and failed requests.
 //!
 //! Invariant: the client's [`Retries`] alone decides whether and when a request is sent again.
 
@@ -19,18 +19,18 @@ pub struct RetryArgs {
     pub retry_for_s: Duration,
 }
 
-/// The attempts of one request of a command, which tells its user of the first failure.
+/// Retry state for one request. Only the first failure is reported to the user.
 pub(super) struct Retry {
     retries: Retries,
-    /// Until the first failure, the time that it tells.
-    untold: Option<Duration>,
+    /// The time limit to announce at the first failure; `None` once announced.
+    unannounced_limit: Option<Duration>,
 }
 
 impl Retry {
     pub(super) fn new(args: RetryArgs) -> Self {
         Self {
             retries: Retries::new(args.retry_for_s),
-            untold: Some(args.retry_for_s),
+            unannounced_limit: Some(args.retry_for_s),
         }
     }
 
@@ -41,7 +41,7 @@ impl Retry {
         tell: impl FnOnce(&str),
     ) -> Result<(), ClientError> {
         let delay = self.retries.after(error.clone())?;
-        if let Some(limit) = self.untold.take() {
+        if let Some(limit) = self.unannounced_limit.take() {
             tell(&format!("{error}; retrying for up to {limit:?}"));
         }
         tokio::time::sleep(delay).await;
@@ -64,7 +64,7 @@ pub(super) async fn retried<T>(
     }
 }
 
-/// What to do about an error that does not say it, as the end of its line.
+/// Advice to append to a retryable error's message; empty for other errors.
 pub(super) fn remedy(error: &ClientError) -> &'static str {
     if error.is_retryable() {
         "; check --url and `headcount status`, then run the command again"

@@ -15,7 +15,7 @@ use crate::node::{self, FoundBackup, NodeError, Recount, Salvaged};
 const READINGS_LOST: &str = "Readings, their corrections or their voids may be lost: if there \
     were any, post all of them again, which is safe.\n";
 
-/// The warning after a loss in a store that has taken something back.
+/// The warning after a loss in a store that has voids or erasures.
 const BROUGHT_BACK: &str = "Voids and erasures may be among the losses: their items then count \
                             again. Void and erase them again; to repeat that does no harm.\n";
 

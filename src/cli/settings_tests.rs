@@ -11,8 +11,8 @@ use crate::config;
 use headcount_log_amqp::AmqpUrl;
 use headcount_testkit::private::write_private;
 
-/// What the arguments `args` with the settings file `settings` mean. `FILE` in either stands for a
-/// file that holds `content`; in errors it stands for that file, and `SETTINGS` for the settings.
+/// Parses `args` with a settings file that contains `settings`. In both, `FILE` stands for the path
+/// of a file that holds `content`. Errors show the two paths as `FILE` and `SETTINGS`.
 fn parse_with(args: &[&str], settings: &str, content: &[u8]) -> Result<Command, String> {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("secret").display().to_string();
@@ -63,7 +63,7 @@ fn flags_win_over_the_file_and_the_file_over_defaults() {
 }
 
 #[test]
-fn the_file_takes_what_toml_has_for_a_value() {
+fn the_file_accepts_native_toml_values() {
     let file = "\u{feff}adopt = true\namqp_url = [\"amqp://a\", \"amqp://b\"]\n";
     let args = counter(&[], file, b"").expect("valid");
     assert!(args.adopt);
@@ -145,7 +145,7 @@ fn the_manual_shows_every_setting() {
 }
 
 #[test]
-fn a_bad_setting_is_one_line_that_names_it_its_source_and_what_is_allowed() {
+fn a_setting_error_is_one_line_with_name_source_and_allowed_values() {
     let error = |flags: &[&str], file| serve(flags, file).expect_err("refused");
     assert_eq!(
         error(&["--listen", "here"], ""),
@@ -283,7 +283,7 @@ fn help_shows_no_secret_of_the_file() {
 }
 
 #[test]
-fn the_higher_source_replaces_both() {
+fn a_higher_priority_source_overrides_both_url_and_url_file() {
     let both = "amqp_url = \"amqp://low\"\namqp_url_file = \"FILE\"\n";
     let file = b"amqp://file-a,amqp://file-b\n";
     assert_eq!(
@@ -301,7 +301,7 @@ fn the_higher_source_replaces_both() {
 }
 
 #[test]
-fn marks_and_line_ends_of_a_file_are_no_part_of_the_secret() {
+fn byte_order_marks_and_newlines_are_stripped_from_secret_files() {
     for content in [
         &b"amqp://me:x@broker"[..],
         b"\xef\xbb\xbfamqp://me:x@broker\r\n",
@@ -322,7 +322,7 @@ fn marks_and_line_ends_of_a_file_are_no_part_of_the_secret() {
 }
 
 #[test]
-fn what_is_wrong_names_where_it_is_from_and_shows_nothing() {
+fn secret_errors_name_the_source_and_hide_the_value() {
     for (flags, settings, start) in [
         (
             &["--amqp-url=s3cret"][..],

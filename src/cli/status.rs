@@ -26,18 +26,18 @@ use headcount_client::{
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a coordinator may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Lag from which a counter is named. In operation it is a fraction of a second.
+/// The lag at which a counter gets a note. Normal lag is a fraction of a second.
 const LAG_NOTED_MS: u64 = 5_000;
 /// How long a finished catch-up is shown.
 const CATCH_UP_SHOWN_MS: u64 = 10 * 60 * 1_000;
-/// The tenants that are named for a reason of flagged items.
+/// The most tenants listed for each reason for flagging items.
 const FLAGGED_TENANTS_MAX: usize = 3;
 const MEMORY_MB_MAX: u64 = MEMORY_BYTES_MAX as u64 >> 20;
 const OUTGROWN: &str =
     "its ids have outgrown memory-mb, so new ones cost disk reads and posts are slower";
 const CONFLICTING: &str = "repeated an id with other values or dimensions, and only one of each \
     counts; to correct a reading, send a greater revision";
-/// How the reason of a counter begins that waits for the history of a backup.
+/// The prefix of the reason that a counter reports while waiting for a backup's history.
 const NOT_RESTORED: &str = "not restored";
 
 /// The state of a cluster, as one coordinator sees it.
@@ -47,10 +47,10 @@ struct ClusterStatus {
     writes: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     why_not_writes: Option<String>,
-    /// Why it accepts no events and readings, if its clock is wrong.
+    /// Set if the coordinator rejects events and readings because its clock is wrong.
     #[serde(skip_serializing_if = "Option::is_none")]
     wrong_clock: Option<String>,
-    /// What is not possible until all nodes are upgraded. That is no fault.
+    /// Why some features are unavailable until all nodes are upgraded. Does not affect health.
     #[serde(skip_serializing_if = "Option::is_none")]
     older_format: Option<String>,
     /// Whether answers can be exact; otherwise `why_not_reads` has the reason.
@@ -83,12 +83,12 @@ struct ClusterStatus {
     /// `None` if no counter answers, or the coordinator is of an earlier release.
     #[serde(skip_serializing_if = "Option::is_none")]
     growth: Option<Growth>,
-    /// What was wrong with recent posts. That is a fault of their senders, not of the service.
+    /// Problems in recent posts. These are client errors, and do not affect health.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     flagged: Vec<FlaggedItems>,
 }
 
-/// Something about a counter.
+/// A remark about a counter, printed below the table.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 struct Note {
     counter: String,
@@ -98,7 +98,7 @@ struct Note {
     text: String,
 }
 
-/// A certificate whose end is near or has passed.
+/// A certificate that expires soon or has expired.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 struct CertificateNote {
     /// The name of a counter, or `this node` for the one that was asked.
@@ -277,7 +277,7 @@ fn partitions_down(counters: &[CounterStatus]) -> BTreeMap<u16, String> {
     down.collect()
 }
 
-/// What is worth a look at a counter.
+/// The notes about a counter's problems and recent activity.
 fn notes(counter: &CounterStatus) -> Vec<Note> {
     let since = counter.incomplete_ms.map(|ms| ms / 1_000);
     let since = since.map_or(String::new(), |seconds| format!(" ({seconds} s ago)"));
@@ -334,7 +334,8 @@ fn certificate_notes(nodes: &Nodes, now_ms: u64) -> Vec<CertificateNote> {
     notes.collect()
 }
 
-/// A note for each node whose `memory-mb` has become too small. Its replicas get equal parts.
+/// A note for each node whose `memory-mb` is too small. A node divides its memory equally among its
+/// replicas.
 fn memory_notes(counters: &[CounterStatus]) -> Vec<Note> {
     let mut nodes = BTreeMap::<&str, (u64, u64)>::new();
     for counter in counters {
@@ -397,7 +398,7 @@ fn growing(growth: &Growth) -> String {
     )
 }
 
-/// Why a node is not ready. An error if it does not answer, or not as a coordinator does.
+/// Why a node is not ready, or `None` if ready. Fails on a missing or unexpected response.
 fn reason(health: Result<String, ClientError>) -> Result<Option<String>, ClientError> {
     match health {
         Ok(_) => Ok(None),
@@ -419,7 +420,7 @@ fn lag(counter: &CounterStatus) -> Option<String> {
     ))
 }
 
-/// What a move of its partition waits for at a counter.
+/// Explains what a joining or leaving replica is waiting for.
 fn moving(counter: &CounterStatus) -> Option<&'static str> {
     match counter.moving.as_deref()? {
         "joining" if counter.last_seen_ms_ago.is_none() && is_silent(counter) => Some(
@@ -438,7 +439,7 @@ fn moving(counter: &CounterStatus) -> Option<&'static str> {
     }
 }
 
-/// What a counter lacked and has received in the last minutes.
+/// Describes the counter's last catch-up, if recent.
 fn last_catch_up(counter: &CounterStatus) -> Option<String> {
     let ago_ms = counter.last_catch_up_ms_ago?;
     let what = counter.last_catch_up.as_ref()?;
@@ -515,7 +516,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said_once_for_each_counter() {
+    fn status_reports_each_problem_once_per_counter() {
         let mut status = ClusterStatus {
             writes: true,
             why_not_writes: None,
@@ -589,7 +590,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_told_the_memory_for_all_its_replicas() {
+    fn memory_advice_covers_all_replicas_of_a_node() {
         let replica = |partition, name, mib: Option<u64>| CounterStatus {
             partition,
             memory_wanted_bytes: mib.map(|mib| mib << 20),

@@ -4,7 +4,7 @@
 
 use std::fmt::Write;
 
-/// Aligns columns. Those after the first `texts` have numbers, which end at the same place.
+/// Formats a table: the first `texts` columns are left-aligned, the rest right-aligned.
 pub(super) fn table<const N: usize>(texts: usize, rows: Vec<[String; N]>) -> String {
     let chars = |cell: &String| cell.chars().count();
     let width = |column: usize| {

@@ -1,4 +1,4 @@
-//! What `add`, `load` and `void` post their ids as.
+//! The endpoints that `add`, `load` and `void` post to.
 //!
 //! Invariant: each kind has its own path, so an older service can't take one for another.
 

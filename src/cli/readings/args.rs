@@ -91,7 +91,7 @@ impl ReadingsArgs {
         }
     }
 
-    /// What to ask of each tenant.
+    /// The request to send for each tenant.
     pub(super) fn request(&self) -> ReadingsRequest {
         let zone = self.tz.as_ref().and_then(TimeZone::iana_name);
         ReadingsRequest {

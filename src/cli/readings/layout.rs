@@ -1,7 +1,7 @@
 //! The text of a list of readings, in each of its formats.
 //!
-//! Invariant: JSON has each entry as the service wrote it. In CSV and tables, a user's text is
-//! data: a spreadsheet does not compute it, and a terminal does not obey it.
+//! Invariant: JSON has each entry as the service wrote it. CSV and tables escape user text, so it
+//! never acts as a spreadsheet formula or a terminal command.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -22,9 +22,9 @@ pub(super) struct Layout {
     format: ReadingsFormat,
     terminal: bool,
     listed: u64,
-    /// Of the table's columns. They grow from page to page.
+    /// The table's column widths, which only grow from page to page.
     widths: [usize; TABLE_HEADER.len()],
-    /// The text of the last page, whose memory the next one uses.
+    /// The output buffer, reused for each page.
     text: String,
 }
 
@@ -62,7 +62,7 @@ impl Layout {
         Ok(&self.text)
     }
 
-    /// What ends a complete list.
+    /// The footer of a complete list.
     pub(super) fn tail(&self, exact: bool, horizon: Option<Timestamp>) -> String {
         let expired = horizon.map_or(String::new(), |at| format!(",\"expired_before\":\"{at}\""));
         let head = if self.listed == 0 { self.head() } else { "" };
@@ -91,7 +91,8 @@ impl Layout {
         }
     }
 
-    /// Readings differ in their meters and dimensions, and the header comes before all of them.
+    /// Writes a row per value, with the dimensions as JSON. The columns must be fixed, because the
+    /// header is printed before all meters and dimensions are known.
     fn csv(&mut self, tenant: &str, readings: &[ListedReading]) {
         let terminal = self.terminal;
         let field = |text: &str| csv_field(&visible(text, terminal)).into_owned();

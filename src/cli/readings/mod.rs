@@ -1,7 +1,7 @@
 //! `headcount readings`: the readings behind a total, for one tenant or for all.
 //!
-//! Invariant: memory grows neither with the readings nor with the tenants. The exit status is 0
-//! only if the list is complete, and as exact as asked for. A hint never changes it.
+//! Invariant: memory use is independent of the number of readings and tenants. The exit status is 0
+//! only if the list is complete and as exact as requested. A hint never changes the exit status.
 
 mod args;
 mod layout;
@@ -25,7 +25,7 @@ use super::print::print;
 use super::retry::{period_error, warn};
 use super::usage::{ERASED_READINGS, NO_TENANTS, names, unknown_name};
 
-/// Why a list of readings is not what was asked for.
+/// Why a list of readings failed, or is incomplete or inexact.
 #[derive(Debug, Error)]
 pub enum ReadingsError {
     /// Nothing was printed.
@@ -87,13 +87,13 @@ pub async fn readings(args: &ReadingsArgs) -> Result<bool, ReadingsError> {
     }
 }
 
-/// A list that is being printed, and what its pages have said.
+/// The state of a listing, accumulated over the pages printed so far.
 struct List<'a> {
     args: &'a ReadingsArgs,
     reader: Arc<ListReader>,
     layout: Layout,
     progress: ProgressBar,
-    /// Those whose lists have ended.
+    /// The number of tenants listed completely.
     tenants: u64,
     without_id: u64,
     exact: bool,
@@ -170,7 +170,7 @@ impl<'a> List<'a> {
             .json()
             .filter(|entry| entry.starts_with("{\"id\":null"));
         self.without_id += without_id.count() as u64;
-        // They are about the period, and so the same in all pages.
+        // Warnings concern the period, so every page repeats them.
         if !std::mem::replace(&mut self.is_warned, true) {
             page.warnings
                 .iter()

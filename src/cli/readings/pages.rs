@@ -1,4 +1,4 @@
-//! Reads the lists of many tenants in order, and ahead of their reader.
+//! Prefetches the readings of many tenants, and yields the pages in order.
 //!
 //! Invariant: a tenant's pages come together and in order, and the last has no cursor. At most one
 //! page is read ahead for each of [`LISTS_AHEAD_MAX`] tenants.
@@ -17,7 +17,7 @@ const LISTS_AHEAD_MAX: usize = 8;
 
 type Read = Result<ReadingsPage, ClientError>;
 
-/// What the lists of all tenants share.
+/// The client, request and retry settings shared by all tenants' lists.
 pub(in crate::cli) struct ListReader {
     pub client: PublicClient,
     pub request: ReadingsRequest,
@@ -27,7 +27,7 @@ pub(in crate::cli) struct ListReader {
 }
 
 impl ListReader {
-    /// Sends the pages of a tenant until the last, an error, or the end of the receiver.
+    /// Sends a tenant's pages until the last page, an error, or the receiver is dropped.
     async fn send_pages(self: Arc<Self>, tenant: String, pages: mpsc::Sender<Read>) {
         let mut cursor = None;
         while let Ok(place) = pages.reserve().await {
@@ -52,12 +52,12 @@ impl ListReader {
     }
 }
 
-/// The pages of some tenants. Dropping it ends its requests.
+/// A stream of several tenants' pages. Dropping the stream cancels its requests.
 pub(in crate::cli) struct Pages {
     reader: Arc<ListReader>,
     waiting: std::vec::IntoIter<String>,
     begun: VecDeque<mpsc::Receiver<Read>>,
-    /// Tasks, so that requests go on while the reader blocks on its output.
+    /// Requests run in tasks, so that they progress while the consumer blocks on output.
     tasks: JoinSet<()>,
 }
 
@@ -71,7 +71,7 @@ impl Pages {
         }
     }
 
-    /// Returns the next page, which may be empty, or `None` after the last tenant's last.
+    /// Returns the next page, which may be empty, or `None` once all tenants are done.
     pub(in crate::cli) async fn next(&mut self) -> Result<Option<ReadingsPage>, ClientError> {
         while self.tasks.try_join_next().is_some() {}
         let room = LISTS_AHEAD_MAX - self.begun.len();

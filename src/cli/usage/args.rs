@@ -162,7 +162,7 @@ pub struct PeriodArgs {
 }
 
 impl PeriodArgs {
-    /// The period when the clock shows `now`.
+    /// Builds a request for this period. `now` determines the default start.
     pub(super) fn request(&self, now: Timestamp) -> UsageRequest {
         let zone = self.tz.clone().unwrap_or(TimeZone::UTC);
         let month = || zone.to_datetime(now).date().first_of_month().to_string();
@@ -306,7 +306,7 @@ impl UsageArgs {
         }
     }
 
-    /// What to ask of a meter when the clock shows `now`.
+    /// Builds the meter request. `now` determines the default period.
     pub(super) fn meter_request(
         &self,
         meter: &str,
@@ -329,7 +329,7 @@ impl UsageArgs {
         (tenants, request)
     }
 
-    /// What to ask for when the clock shows `now`.
+    /// Builds the usage request. `now` determines the default period.
     pub(super) fn request(&self, now: Timestamp) -> UsageRequest {
         // A program may have set the field after parsing.
         let has_zone = self.tz_given.0 || self.tz.iana_name() != Some("UTC");
@@ -361,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn the_present_month_is_that_of_the_zone() {
+    fn the_default_month_follows_the_time_zone() {
         let now = "2025-05-31T23:00:00Z".parse().unwrap();
         for (tz, from) in [("UTC", "2025-05-01"), ("Europe/Berlin", "2025-06-01")] {
             let line = Line::parse_from(["usage", "--tz", tz]);

@@ -1,7 +1,7 @@
 //! Cohorts as a triangle: a line for each cohort, and a column for each later bucket.
 //!
-//! Invariant: nothing is rounded to 0% or 100%. A count of a bucket that is not whole is marked,
-//! and is in no average.
+//! Invariant: nothing is rounded to 0% or 100%. Counts of partial buckets are marked, and excluded
+//! from averages.
 
 use std::fmt::Write;
 
@@ -18,17 +18,17 @@ use crate::cli::listing::visible;
 
 const PARTIAL: &str = "* in a bucket that is not over, or that --to cuts short";
 
-/// A number, and whether its bucket is not whole.
+/// A formatted number, and whether its bucket is partial.
 type Cell = (String, bool);
-/// A label, and the size with what follows it.
+/// A label, then the cells: the cohort's size and its retention in each later bucket.
 type Row = (String, Vec<Cell>);
 
 pub(super) struct Triangle<'a> {
     args: &'a CohortsArgs,
     answer: &'a TenantCohorts,
-    /// How many buckets, from the first on, are over and have the full length of a step.
+    /// The number of leading buckets that have ended and span a full step.
     whole: usize,
-    /// The columns of numbers, with that of the size.
+    /// The number of numeric columns, including the size.
     columns: usize,
 }
 
@@ -82,7 +82,7 @@ impl<'a> Triangle<'a> {
             let label = date(&cohort.from).filter(|_| are_dates);
             let label = visible(label.unwrap_or(&cohort.from), terminal).into_owned();
             let size = cohort.active.first().copied().unwrap_or(0);
-            // An empty cohort has no retention, not one of 0%.
+            // The retention of an empty cohort is undefined, not 0%.
             let shown = if size == 0 { 1 } else { self.columns };
             let cells = cohort.active.iter().take(shown).enumerate();
             let cells = cells.map(|(later, active)| {
@@ -98,7 +98,8 @@ impl<'a> Triangle<'a> {
         rows
     }
 
-    /// Of the ids whose bucket so much later is whole, the share that was seen in it.
+    /// The size-weighted retention after `later` steps, over cohorts for which that bucket is
+    /// complete.
     fn average(&self, later: usize) -> String {
         let cohorts = self.answer.cohorts.iter();
         let cohorts = cohorts.take(self.whole.saturating_sub(later));
@@ -121,7 +122,7 @@ impl<'a> Triangle<'a> {
     }
 }
 
-/// Whether the last bucket would go on if the period were a quarter-hour longer.
+/// Whether the end of the period truncates the last bucket.
 fn is_last_cut(period: &PeriodArgs, cohorts: &[Cohort], now: Timestamp) -> Option<bool> {
     let end: Timestamp = cohorts.last()?.to.parse().ok()?;
     let later = end.checked_add(SignedDuration::from_mins(15)).ok()?;
@@ -148,7 +149,8 @@ fn percentage(active: u64, size: u64) -> String {
     }
 }
 
-/// A mark is in the gap after its number, so that a year of months fits 80 columns.
+/// Aligns the rows. Partial-bucket marks use the gap between columns, so that twelve months fit in
+/// 80 characters.
 fn aligned(rows: &[Row]) -> String {
     let labels = rows.iter().map(|(label, _)| label.chars().count());
     let labels = labels.max().unwrap_or(0);
@@ -175,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_nobody_is_0_and_only_everybody_100() {
+    fn percentages_never_round_to_0_or_100() {
         let of_1000 = [0, 1, 5, 334, 994, 999, 1000].map(|count| percentage(count, 1000));
         assert_eq!(of_1000, ["0%", "<1%", "1%", "33%", "99%", ">99%", "100%"]);
         assert_eq!(percentage(u64::MAX / 2, u64::MAX), "50%");

@@ -90,7 +90,7 @@ pub enum CohortsFormat {
 /// Prints the cohorts of a tenant. Returns whether they were written.
 ///
 /// # Errors
-/// They cannot be read, or are less exact than asked for.
+/// The cohorts cannot be read, or are less exact than requested.
 pub async fn cohorts(args: &CohortsArgs) -> Result<bool, UsageError> {
     let client = PublicClient::new(&args.node.url)?.with_key(&args.key.key)?;
     let now = Timestamp::now();

@@ -38,7 +38,7 @@ impl<'a> IdReport<'a> {
 impl Report for IdReport<'_> {
     type Page = UsagePage;
 
-    /// The limit of the API, in tenants. It makes pages of many buckets smaller itself.
+    /// The API's maximum page size, in tenants. The server shrinks pages that have many buckets.
     const LIMIT_MAX: usize = 1_000;
 
     /// The usage of one tenant is a single page.
@@ -85,7 +85,7 @@ impl Report for IdReport<'_> {
         let mut buckets = page.tenants.iter().flat_map(|tenant| &tenant.buckets);
         self.has_events |= buckets.any(|bucket| bucket.count > 0);
         self.is_erased |= page.tenants.iter().any(|tenant| tenant.erased);
-        // The default end moves with the clock of the service.
+        // Pin the end for later pages: the default moves with the server's clock.
         if let Some(last) = first.and_then(|usage| usage.buckets.last()) {
             self.request.to.get_or_insert_with(|| last.to.clone());
         }

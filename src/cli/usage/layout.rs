@@ -1,6 +1,6 @@
 //! The text of usage, in each of its formats.
 //!
-//! Invariant: every count says whether it is exact. A name is data, as in a list of tenants.
+//! Invariant: every count says whether it is exact. Names are escaped as in a list of tenants.
 
 use std::fmt::Write;
 
@@ -10,9 +10,9 @@ use super::args::{UsageArgs, UsageFormat};
 use super::output::Output;
 use super::table;
 
-/// It has no rows of totals, which a spreadsheet would add to the buckets.
+/// The CSV has no total rows, because summing the column would then count twice.
 const CSV_HEADER: &str = "tenant,measure,from,to,count,exact\n";
-/// The window is last, so that the other columns are where they are without one.
+/// The window comes last, so that the other columns keep their positions.
 const ROLLING_CSV_HEADER: &str = "tenant,measure,from,to,count,exact,window\n";
 
 pub(super) fn page(args: &UsageArgs, page: &UsagePage, output: &mut Output) -> String {

@@ -1,6 +1,7 @@
 //! `headcount usage --meter`: the amounts of a period, for one tenant or for all.
 //!
-//! Invariant: as for ids. A hint never changes the output or the exit status.
+//! Invariant: all pages cover the same period. A hint never changes standard output or the exit
+//! status.
 
 use std::collections::BTreeSet;
 
@@ -22,13 +23,13 @@ pub(in crate::cli) const NO_TENANTS: &str = "no tenant has such readings; with a
     command names its meters if it lacks this one";
 pub(in crate::cli) const ERASED_READINGS: &str = "the tenant is erased, with all its readings";
 
-/// What the pages so far have said.
+/// A summary of the pages read so far, used to choose a hint and check the page order.
 #[derive(Default)]
 struct Seen {
     has_page: bool,
     is_erased: bool,
     has_amounts: bool,
-    /// Whether the service has warned of a name, or of anything else.
+    /// Whether any page had a warning, for example about an unknown name.
     is_warned: bool,
     /// The dimensions that some group has.
     dimensions: BTreeSet<String>,
@@ -78,7 +79,8 @@ impl<'a> MeterReport<'a> {
 impl Report for MeterReport<'_> {
     type Page = MeterPage;
 
-    /// In groups. Each page scans the whole period, so pages should be few.
+    /// The maximum number of groups per page. Each page scans the whole period, so large pages are
+    /// cheaper.
     const LIMIT_MAX: usize = 10_000;
 
     async fn read(
@@ -151,7 +153,7 @@ impl Report for MeterReport<'_> {
     }
 }
 
-/// The API takes `at_least` only for all tenants.
+/// Applies `--at-least` to a single tenant; the API supports that filter only for lists.
 fn is_below(page: &MeterPage, at_least: Option<Decimal>) -> bool {
     let totals = page.tenants.iter().map(|usage| usage.total.as_deref());
     let mut totals = totals.map(|total_text| total_text.and_then(|total| Decimal::sum(total).ok()));

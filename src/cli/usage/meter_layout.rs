@@ -1,7 +1,7 @@
 //! The text of a meter's amounts, in each format.
 //!
-//! Invariant: a tenant is written once, although its groups come in pages. Dimensions are data, as
-//! names are, and an amount is a number, also if it is negative.
+//! Invariant: a tenant is written once, even if its groups span pages. Names and dimensions are
+//! escaped; amounts are not, so that negative amounts stay numbers.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -15,7 +15,7 @@ use super::args::{UsageArgs, UsageFormat};
 use super::meter_table::MeterTable;
 use super::output::Output;
 
-/// The columns of CSV before those of the dimensions, and after them.
+/// The fixed CSV columns before and after the dimension columns.
 const COLUMNS: [[&str; 3]; 2] = [["tenant", "meter", "measure"], ["from", "to", "value"]];
 
 /// The last tenant so far, whose groups may continue.
@@ -26,7 +26,7 @@ struct Open {
     missing: BTreeSet<u16>,
 }
 
-/// A tenant in JSON, up to its groups.
+/// The JSON fields of a tenant that precede its groups.
 #[derive(Serialize)]
 struct Head<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -66,7 +66,7 @@ impl<'a> MeterLayout<'a> {
             output.listed += page.tenants.len() as u64;
             return text;
         }
-        // A page that is not exact may lack groups of this tenant, also if it has none of them.
+        // An inexact page may have omitted groups of the open tenant, even if it lists none.
         if let Some(open) = &mut self.open {
             open.exact &= page.exact;
             open.missing.extend(&page.missing_partitions);
@@ -96,14 +96,14 @@ impl<'a> MeterLayout<'a> {
         });
         match output.format {
             UsageFormat::Table => self.table(page, output).of_tenant(usage),
-            // With groups it has no rows of totals, which a spreadsheet would add to theirs.
+            // Grouped CSV has no total rows, because summing the column would then count twice.
             UsageFormat::Csv if !self.args.by.is_empty() => String::new(),
             UsageFormat::Csv => self.csv(&usage.tenant, None, &usage.buckets, page.exact, output),
             UsageFormat::Json | UsageFormat::Ndjson => self.json_head(page, usage, output),
         }
     }
 
-    /// Adds groups to the open tenant; `is_whole` if it has no others.
+    /// Adds groups to the open tenant. `is_whole` means that these are all of its groups.
     fn groups(
         &mut self,
         page: &MeterPage,
@@ -143,7 +143,7 @@ impl<'a> MeterLayout<'a> {
         text
     }
 
-    /// The end of the open tenant.
+    /// The text that closes the open tenant.
     pub(super) fn close(&mut self, output: &Output) -> String {
         let (open, line) = match (self.open.take(), output.format) {
             (Some(open), UsageFormat::Json) => (open, ""),
@@ -168,7 +168,7 @@ impl<'a> MeterLayout<'a> {
         }
     }
 
-    /// An object that is not closed yet.
+    /// The start of a tenant's JSON object, left open for the groups.
     fn json_head(&self, page: &MeterPage, usage: &MeterUsage, output: &Output) -> String {
         let mut head = output.json(&Head {
             tenant: (!self.args.total).then_some(usage.tenant.as_str()),

@@ -1,7 +1,7 @@
 //! The amounts of a meter as tables with bars.
 //!
-//! Invariant: an amount keeps all its digits. Only those above 0 have bars, and only where all that
-//! share a scale are in one page.
+//! Invariant: an amount keeps all its digits. Only positive amounts get bars, and only if all
+//! amounts on the same scale are in one page.
 
 use headcount_client::{MeterBucket, MeterGroup, MeterPage, MeterUsage};
 use headcount_model::Aggregate;
@@ -10,7 +10,7 @@ use super::args::UsageArgs;
 use super::table::{aligned, bar, date, span};
 use crate::cli::listing::visible;
 
-/// The steps in which the share of the largest amount is measured.
+/// The resolution of a bar's length, relative to the largest amount.
 const SCALE: u32 = 1_000_000;
 
 /// A line: its label, its amount, and whether it has a bar.
@@ -46,7 +46,8 @@ impl MeterTable<'_> {
         heading + &self.buckets(&usage.buckets, usage.total.as_deref())
     }
 
-    /// A line for each group, or with steps a table; `is_whole` if the tenant has no others.
+    /// A line per group, or a table per group with `--step`. `is_whole` means that these are all of
+    /// the tenant's groups.
     pub(super) fn of_groups(&self, groups: &[MeterGroup], is_whole: bool) -> String {
         if self.args.step.is_none() {
             let rows = groups
@@ -65,7 +66,7 @@ impl MeterTable<'_> {
         format!("{}\n", visible(text, self.terminal))
     }
 
-    /// What is measured, and when.
+    /// The heading: the measure and the period.
     fn period(&self, usage: &MeterUsage) -> String {
         let from = usage.buckets.first().map_or("", |bucket| &bucket.from);
         let to = usage.buckets.last().map_or("", |bucket| &bucket.to);
@@ -138,7 +139,7 @@ impl MeterTable<'_> {
     }
 }
 
-/// An amount before its point, and from there.
+/// Splits an amount before its decimal point.
 fn parts(amount: Option<&str>) -> (&str, &str) {
     let amount = amount.unwrap_or("none");
     amount.split_at(amount.find('.').unwrap_or(amount.len()))

@@ -33,7 +33,7 @@ use super::export::progress_bar;
 use super::noun::counted;
 use super::retry::period_error;
 
-/// Why the usage is not what was asked for.
+/// Why a usage report failed, or is incomplete or inexact.
 #[derive(Debug, Error)]
 pub enum UsageError {
     /// Nothing was printed.
@@ -58,7 +58,7 @@ pub enum UsageError {
          the command again"
     )]
     Partial(Vec<u16>),
-    /// This measure was asked of a meter.
+    /// This measure counts ids, but was combined with `--meter`.
     #[error(
         "--measure {0} counts ids; with --meter, use sum, count, max, latest, distinct or digest"
     )]
@@ -68,7 +68,7 @@ pub enum UsageError {
 /// Prints the usage of a tenant, or of all. Returns whether all of it was written.
 ///
 /// # Errors
-/// It is incomplete, or less exact than asked for.
+/// The report is incomplete, or less exact than requested.
 pub async fn usage(args: &UsageArgs) -> Result<bool, UsageError> {
     let progress = match args.tenant {
         Some(_) => ProgressBar::hidden(),

@@ -1,7 +1,7 @@
-//! What the layouts of ids and of meters share: the list around the tenants, and escaping.
+//! Output shared by the id and meter reports: list delimiters and escaping.
 //!
-//! Invariant: the head comes with the first page, so a failure leaves no empty list. Names are
-//! data in every format.
+//! Invariant: the header is printed with the first page, so a failure never looks like an empty
+//! list. Names are escaped in every format.
 
 use std::io::IsTerminal;
 
@@ -14,7 +14,7 @@ use crate::cli::listing::{csv_field, visible};
 pub(super) struct Output {
     pub format: UsageFormat,
     pub terminal: bool,
-    /// The tenants so far.
+    /// The number of tenants printed so far.
     pub listed: u64,
     has_begun: bool,
 }
@@ -29,7 +29,7 @@ impl Output {
         }
     }
 
-    /// What comes before a page: nothing, unless it is the first.
+    /// The header on the first call, and an empty string afterwards.
     pub(super) fn head(&mut self, csv_header: impl FnOnce(&Self) -> String) -> String {
         match (std::mem::replace(&mut self.has_begun, true), self.format) {
             (false, UsageFormat::Csv) => csv_header(self),
@@ -48,7 +48,7 @@ impl Output {
         }
     }
 
-    /// What comes after the last page of a complete answer.
+    /// The footer of a complete report.
     pub(super) fn tail(&self, exact: bool) -> String {
         match self.format {
             UsageFormat::Json => format!("],\"exact\":{exact}}}\n"),

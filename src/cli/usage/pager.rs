@@ -13,7 +13,7 @@ use super::{UsageArgs, UsageError};
 use crate::cli::print::print;
 use crate::cli::retry::{Retry, RetryArgs, warn};
 
-/// By how much a page shrinks if the service can't scan it.
+/// The factor by which the page size shrinks when a scan is too large.
 const PAGE_DIVISOR: usize = 10;
 
 /// What differs between the reports of ids and of meters.
@@ -30,15 +30,15 @@ pub(super) trait Report {
         limit: usize,
     ) -> Result<Self::Page, ClientError>;
 
-    /// Lays out a page, and fixes the period of those that follow.
+    /// Formats a page, and pins the period for the following pages.
     fn take(&mut self, page: Self::Page, output: &mut Output) -> PageText;
 
-    /// The end of the last tenant, if it may have continued on another page.
+    /// The text that closes the last tenant, which was left open in case more groups followed.
     fn close(&mut self, _: &Output) -> String {
         String::new()
     }
 
-    /// Why a complete report may be empty.
+    /// A hint that explains an empty report.
     async fn hint(&self, client: &PublicClient, exact: bool) -> Option<String>;
 }
 

@@ -12,7 +12,7 @@ use crate::cli::listing::visible;
 
 /// Columns of the longest bar.
 const BAR_COLUMNS: u128 = 40;
-/// One eighth of a column to seven.
+/// Block characters that are zero to seven eighths of a column wide.
 const PARTS: [&str; 8] = ["", "▏", "▎", "▍", "▌", "▋", "▊", "▉"];
 /// Columns to which labels are padded at most, so that one long name does not move all counts.
 const LABEL_COLUMNS_MAX: usize = 40;
@@ -55,8 +55,8 @@ pub(super) fn of_tenant(
     format!("{}\n{lines}", visible(&heading, terminal))
 }
 
-/// The totals of a page of tenants. Only a list of one page has bars: the largest count of a later
-/// one is not known yet.
+/// The totals of a page of tenants. Only single-page lists get bars, because the scale depends on
+/// the largest count of all pages.
 pub(super) fn of_totals(page: &UsagePage, is_first: bool, terminal: bool) -> String {
     let has_bars = is_first && page.next_cursor.is_none();
     let row = |usage: &TenantUsage| (usage.tenant.clone(), usage.total, has_bars);
@@ -67,7 +67,7 @@ pub(super) fn of_totals(page: &UsagePage, is_first: bool, terminal: bool) -> Str
     heading.unwrap_or_default() + &lines(&rows, page.exact, terminal)
 }
 
-/// What is counted, and when.
+/// The heading: the measure and the period.
 fn period(usage: &TenantUsage, step: Option<&str>, rolling: &str) -> String {
     let from = usage.buckets.first().map_or("", |bucket| &bucket.from);
     let to = usage.buckets.last().map_or("", |bucket| &bucket.to);
