@@ -56,7 +56,7 @@ fn files(dir: &str) -> Vec<PathBuf> {
 }
 
 #[test]
-fn every_target_takes_its_corpus() {
+fn every_fuzz_target_passes_its_corpus() {
     assert_eq!(files("fuzz_targets").len(), TARGETS.len(), "a new target");
     for (name, run) in TARGETS {
         let inputs = files(&format!("corpus/{name}"));

@@ -43,7 +43,7 @@ async fn a_second_cluster_under_the_same_prefix_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_names_other_counters_or_takes_another_s_name_is_refused() {
+async fn a_node_with_another_counter_list_or_a_duplicate_name_is_refused() {
     let mut one = Cluster::start(Setup::new().short_timers()).await;
     one.post_surely(0, &items("asd", 0, 10)).await;
     let mut other = Cluster::prepare(Setup::beside(&one).counters(&["d1"]));

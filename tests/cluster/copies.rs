@@ -36,7 +36,7 @@ async fn leave_alone(cluster: &mut Cluster, survivor: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_its_exchange_or_its_binding_a_counter_alone_has_everything() {
+async fn a_lone_counter_loses_nothing_without_its_exchange_or_binding() {
     let mut cluster = Cluster::start(Setup::new()).await;
     let mut load = Load::of_clients(CLIENTS, &cluster).await;
     for survivor in COUNTERS {
@@ -78,7 +78,7 @@ async fn queues_deleted_one_after_the_other_lose_nothing() {
 
 /// All queues lose the same acknowledged batch. A later batch proves that it existed.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_hole_that_all_counters_share_is_told_by_every_coordinator() {
+async fn every_coordinator_reports_a_gap_that_all_counters_share() {
     let mut cluster = Cluster::start(Setup::new().coordinators(2)).await;
     cluster.post_surely(0, &items("asd", 0, 10)).await;
     cluster.shows(1, "asd", 10, "consistency=strong").await;
@@ -120,7 +120,7 @@ async fn a_hole_that_all_counters_share_is_told_by_every_coordinator() {
 /// A coordinator that starts while the counter is away does not know it, and keeps no copies for
 /// it.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_joined_counter_that_was_away_does_not_take_itself_for_whole() {
+async fn a_joined_counter_that_was_down_does_not_claim_to_be_complete() {
     let mut cluster = Cluster::start(Setup::new()).await;
     cluster.post_surely(0, &items("asd", 0, 10)).await;
     cluster.start_counter("c4", &[]);

@@ -61,7 +61,7 @@ async fn c1_gives_back(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_counter_with_a_full_disk_gives_back_and_consumes_again_by_itself() {
+async fn a_counter_with_a_full_disk_requeues_batches_and_resumes_by_itself() {
     let Some(disk) = SmallDisk::mount(16) else {
         return;
     };

@@ -136,7 +136,7 @@ async fn an_item_that_was_shown_while_it_was_committed_stays_shown() {
 /// Two coordinators have separate sessions, and counters lag and pause in turn, so consecutive
 /// reads often go to different counters.
 #[tokio::test(flavor = "multi_thread")]
-async fn reads_of_everything_hold_while_counters_lag_in_turn() {
+async fn all_kinds_of_read_stay_correct_while_counters_lag_in_turn() {
     let mut cluster = Cluster::start(Setup::new().coordinators(2)).await;
     let mut load = Load::start(&cluster).await;
     let names = ["c1", "c2", "c3"];

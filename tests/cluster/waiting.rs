@@ -35,7 +35,7 @@ async fn all_waiting(cluster: &mut Cluster) -> Vec<usize> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn reads_that_wait_keep_no_other_from_its_answer_and_end_with_their_clients() {
+async fn waiting_reads_block_no_others_and_end_on_disconnect() {
     let mut cluster = Cluster::start(Setup::new()).await;
     let posted = cluster.post_surely(0, &items("a", 1, 3)).await;
     let own = posted.json["token"].as_str().expect("a token").to_owned();

@@ -18,7 +18,7 @@ use crate::counter::Counter;
 use crate::log::{TEST_TIMEOUT, batch};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_appended_before_any_counter_starts_reaches_all() {
+async fn batches_appended_before_any_counter_starts_reach_all_counters() {
     let cluster = Cluster::new();
     let log = cluster.coordinator(&["c1", "c2"]);
     let appended = append(&log, 1, 1).await;
@@ -31,7 +31,7 @@ async fn what_is_appended_before_any_counter_starts_reaches_all() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_not_acknowledged_comes_again() {
+async fn unacknowledged_batches_are_redelivered() {
     let cluster = Cluster::new();
     let log = cluster.coordinator(&["c1"]);
     let mut counter = cluster.counter("c1");
@@ -53,7 +53,7 @@ async fn what_is_not_acknowledged_comes_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_counter_that_lost_its_disk_is_told() {
+async fn a_lost_disk_is_reported_to_the_counter() {
     let cluster = Cluster::new();
     let log = cluster.coordinator(&["c1"]);
     let mut counter = cluster.counter("c1");
@@ -66,7 +66,7 @@ async fn a_counter_that_lost_its_disk_is_told() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_newcomer_is_told_that_it_is_not_whole() {
+async fn a_new_counter_learns_that_it_is_incomplete() {
     let cluster = Cluster::new();
     let (log, _presence) = cluster.coordinator_that_hears(&["c1"]);
     append(&log, 1, 1).await;
@@ -96,7 +96,7 @@ async fn a_queue_deleted_under_its_counter_is_noticed() {
 
 /// docs/testing/schedules.md, 21.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_queue_that_a_coordinator_declared_again_is_told_of() {
+async fn a_queue_redeclared_by_a_coordinator_is_reported_as_a_loss() {
     let cluster = Cluster::new();
     let log = cluster.coordinator(&["c1"]);
     append(&log, 1, 1).await;
@@ -117,7 +117,7 @@ async fn a_queue_that_a_coordinator_declared_again_is_told_of() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_returned_message_is_declared_for_and_published_again() {
+async fn a_returned_message_is_republished_after_redeclaring_its_queue() {
     let cluster = Cluster::new();
     let log = cluster.coordinator(&["c1"]);
     append(&log, 1, 1).await;
@@ -152,7 +152,7 @@ async fn a_replaced_broker_is_noticed_by_full_and_empty_stores() {
 /// docs/testing/schedules.md, 24, in the other order: the empty counter starts before the full one
 /// has consumed.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_empty_store_looks_for_older_ones() {
+async fn an_empty_counter_detects_a_loss_from_a_peer_with_data() {
     let cluster = Cluster::new();
     let full = StoreStatus {
         holds_position: true,
@@ -166,7 +166,7 @@ async fn an_empty_store_looks_for_older_ones() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_adopted_store_stays_whole() {
+async fn an_adopted_store_stays_complete() {
     let cluster = Cluster::new();
     let log = cluster.coordinator(&["c1", "c2"]);
     let adopted = StoreStatus {
@@ -230,7 +230,7 @@ async fn a_batch_of_another_partition_is_not_handed_over() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_cannot_be_read_ends_the_consuming_and_stays() {
+async fn an_unreadable_batch_stops_the_consumer_and_stays_queued() {
     let cluster = Cluster::new();
     let log = cluster.coordinator(&["c1"]);
     append(&log, 1, 1).await;

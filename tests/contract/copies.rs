@@ -29,7 +29,7 @@ async fn a_queue_that_is_not_bound_gets_its_copy() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_queue_among_several_that_is_gone_withholds_the_acknowledgement() {
+async fn one_missing_queue_withholds_the_acknowledgement() {
     let cluster = Cluster::new();
     let log = cluster.coordinator(&["c1", "c2"]);
     append(&log, 1, 1).await;
@@ -72,7 +72,7 @@ async fn without_the_exchange_each_named_counter_has_its_copy() {
 /// The node that finds a queue missing declares the marker. By then the counter may be consuming
 /// from the new queue.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_counter_that_consumes_is_told_of_a_loss_that_is_found_then() {
+async fn a_loss_marker_reaches_a_counter_that_is_already_consuming() {
     let cluster = Cluster::new();
     let log = cluster.coordinator(&["c1"]);
     let mut counter = cluster.counter("c1");
@@ -157,7 +157,7 @@ async fn a_broker_that_lost_everything_does_not_bring_a_removed_counter_back() {
 /// A careful operator gives the user no permission for `amq.gen-…` or any other `amq.*`, except for
 /// the default exchange.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_least_rights_are_enough() {
+async fn minimal_broker_permissions_suffice() {
     let cluster = Cluster::new();
     cluster.restrict();
     let (log, presence) = cluster.coordinator_that_hears(&["c1"]);

@@ -23,7 +23,7 @@ const RENEWED: Duration = Duration::from_secs(7);
 const FOUNDED: [&str; 3] = ["founded", "founding.c1", "replaced"];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_starts_at_a_node_without_the_cluster_goes_on_to_the_next() {
+async fn startup_skips_a_broker_node_without_the_cluster() {
     let mut cluster = Cluster::new();
     append(&cluster.coordinator(&["c1"]), 1, 1).await;
     // Another virtual host represents the node: neither knows the objects of the other.
@@ -63,7 +63,7 @@ async fn behind_an_imported_node() -> (Cluster, Cluster) {
 
 /// The imported definitions contain the markers of the bootstrap, but the messages are missing.
 #[tokio::test(flavor = "multi_thread")]
-async fn who_starts_at_a_node_with_imported_definitions_goes_on_to_the_next() {
+async fn startup_skips_a_broker_node_with_only_imported_definitions() {
     let (cluster, wiped) = behind_an_imported_node().await;
     append(&cluster.coordinator(&["c1"]), 2, 1).await;
     let mut counter = cluster.counter("c1");
@@ -157,7 +157,7 @@ async fn a_counter_joins_while_an_address_is_silent() {
 /// docs/testing/schedules.md, 26: it asked for the message to learn whether this node of the broker
 /// carries the cluster.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_paused_process_looked_at_is_not_lost() {
+async fn a_generation_held_by_a_paused_process_is_no_loss() {
     let cluster = Cluster::new();
     let log = cluster.coordinator(&["c1"]);
     let store = with_history(&cluster, &log).await;

@@ -178,7 +178,7 @@ async fn a_counter_that_never_ran_notices_a_broker_restored_from_definitions() {
 /// The broker loses its disk, and a running coordinator bootstraps the cluster again, before `c1`
 /// ever ran.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_coordinator_that_founds_again_says_that_the_broker_was_replaced() {
+async fn a_coordinator_that_bootstraps_again_reports_a_replaced_broker() {
     let cluster = Cluster::new();
     let log = cluster.coordinator(&["c1"]);
     append(&log, 1, 1).await;
@@ -202,7 +202,7 @@ async fn a_coordinator_that_founds_again_says_that_the_broker_was_replaced() {
 /// The data directory was copied while the counter was stopped, and restored after the counter had
 /// run again.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_older_store_is_noticed_however_short_it_ran_meanwhile() {
+async fn a_rolled_back_store_is_noticed_even_after_a_short_run() {
     let cluster = Cluster::new();
     let log = cluster.coordinator(&["c1"]);
     let store = with_history(&cluster, &log).await;
@@ -231,7 +231,7 @@ async fn an_older_broker_is_noticed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_generation_queue_that_was_deleted_is_told_of_and_made_again() {
+async fn a_deleted_generation_queue_is_reported_and_recreated() {
     let cluster = Cluster::new();
     let log = cluster.coordinator(&["c1"]);
     let store = with_history(&cluster, &log).await;
@@ -259,7 +259,7 @@ async fn next_generation(counter: &mut Counter) -> Delivery {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_renewal_that_is_broken_off_is_no_loss() {
+async fn an_interrupted_renewal_is_no_loss() {
     let cluster = Cluster::new();
     let log = cluster.coordinator(&["c1"]);
     // The first generation, which replaces the message of the bootstrap.
@@ -293,7 +293,7 @@ async fn a_renewal_that_is_broken_off_is_no_loss() {
 
 /// A cluster of an earlier release has no generation queues.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_upgrade_that_is_broken_off_is_no_loss() {
+async fn an_interrupted_upgrade_is_no_loss() {
     let cluster = Cluster::new();
     let log = cluster.coordinator(&["c1"]);
     let store = with_history(&cluster, &log).await;
@@ -332,7 +332,7 @@ async fn an_upgrade_that_is_broken_off_is_no_loss() {
 /// The host of a counter failed while the counter read the messages, and the broker has not noticed
 /// it.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_connection_that_hangs_holds_is_not_lost() {
+async fn a_generation_held_by_a_hung_connection_is_no_loss() {
     let cluster = Cluster::new();
     let log = cluster.coordinator(&["c1"]);
     let store = with_history(&cluster, &log).await;
@@ -353,7 +353,7 @@ async fn what_a_connection_that_hangs_holds_is_not_lost() {
 /// Another client, such as an operator or a connection that is about to end, holds the messages
 /// briefly.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_somebody_holds_for_a_moment_is_not_lost() {
+async fn a_generation_held_briefly_by_another_client_is_no_loss() {
     let cluster = Cluster::new();
     let log = cluster.coordinator(&["c1"]);
     let store = with_history(&cluster, &log).await;

@@ -78,7 +78,7 @@ async fn the_spend_lock_is_taken_on_request_announced_and_handed_over() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_tenure_of_the_spend_lock_ends_with_its_connection_or_at_a_rival() {
+async fn the_spend_lock_is_lost_with_its_connection_or_to_a_rival() {
     let cluster = Cluster::new();
     let node = announce(&cluster.options, 1, false);
     let lock = SpendLock::start(&node);

@@ -50,7 +50,7 @@ async fn consumes_as_incomplete(counter: &mut Counter) {
 
 /// A counter restarts while the broker slowly deletes its queue.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_queue_that_vanishes_behind_a_counter_s_look_is_a_loss() {
+async fn a_queue_deleted_just_after_a_counter_checked_it_is_a_loss() {
     let cluster = Cluster::new();
     let (relay, mut counter) = with_queue_deleted_behind_a_look(&cluster).await;
     relay.up();
@@ -61,7 +61,7 @@ async fn a_queue_that_vanishes_behind_a_counter_s_look_is_a_loss() {
 /// docs/testing/schedules.md, 21, in the other order: the coordinator declares the queue again
 /// after the counter has looked for the marker.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_queue_that_is_declared_again_behind_a_counter_s_look_is_a_loss() {
+async fn a_queue_redeclared_just_after_a_counter_checked_it_is_a_loss() {
     let cluster = Cluster::new();
     let (relay, mut counter) = with_queue_deleted_behind_a_look(&cluster).await;
     let log = cluster.coordinator(&["c1", "c2"]);
@@ -89,7 +89,7 @@ async fn a_queue_that_an_operator_replaces_under_its_consumer_is_a_loss() {
 
 /// The counter has just reported that its store is complete.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_queue_that_vanishes_behind_a_first_start_is_a_loss() {
+async fn a_queue_deleted_during_a_first_start_is_a_loss() {
     let cluster = Cluster::new();
     let _log = cluster.coordinator(&["c1", "c2"]);
     let relay = cluster.relay();
@@ -143,7 +143,7 @@ async fn a_counter_that_began_with_a_loss_is_told_of_the_next_one() {
 /// docs/testing/schedules.md, 36. The generation queue is deleted, so that it shows as little as
 /// before a first renewal.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_counter_that_has_consumed_never_begins_again() {
+async fn a_counter_that_has_consumed_gets_no_second_first_start() {
     let cluster = Cluster::new();
     append(&cluster.coordinator(&["c1"]), 1, 1).await;
     let mut counter = cluster.counter("c1");
@@ -177,7 +177,7 @@ async fn a_queue_that_vanished_and_came_back_is_a_loss() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_queue_that_vanishes_behind_a_coordinator_s_look_is_told_of() {
+async fn a_queue_deleted_just_after_a_coordinator_checked_it_is_reported() {
     let cluster = Cluster::new();
     let store = with_history(&cluster).await;
     let relay = cluster.relay();
@@ -196,7 +196,7 @@ async fn a_queue_that_vanishes_behind_a_coordinator_s_look_is_told_of() {
 
 /// A queue of a removed counter would grow forever.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_counter_that_is_removed_behind_its_look_creates_no_queue() {
+async fn a_counter_removed_just_after_its_check_creates_no_queue() {
     let cluster = Cluster::new();
     let log = cluster.coordinator(&["c1"]);
     append(&log, 1, 1).await;

@@ -140,7 +140,7 @@ async fn lines_of_refusals(node: &Node, count: u64) -> Vec<Value> {
 }
 
 #[tokio::test]
-async fn trouble_on_this_side_is_told_with_the_id_of_its_request() {
+async fn server_errors_are_logged_with_the_request_id() {
     let dir = tempfile::tempdir().expect("a directory");
     let data = dir.path().join("data");
     std::fs::create_dir(&data).expect("made");
@@ -175,7 +175,7 @@ async fn trouble_on_this_side_is_told_with_the_id_of_its_request() {
 /// The procedure of docs/reference/logs.md: from the id of a request to its batch, and from there
 /// to the commit.
 #[tokio::test]
-async fn an_item_is_followed_by_the_id_of_its_request() {
+async fn an_item_can_be_traced_by_its_request_id() {
     let dir = tempfile::tempdir().expect("a directory");
     let (data, log) = (dir.path().join("data"), dir.path().join("log"));
     let file = File::create(&log).expect("a file");

@@ -36,7 +36,7 @@ fn run_beside(listen: &str, args: &[&str]) -> Output {
 }
 
 #[tokio::test]
-async fn curl_and_the_commands_reach_a_node_at_a_path() {
+async fn curl_and_the_commands_reach_a_node_on_a_unix_socket() {
     let (dir, address) = socket();
     let node = Node::start_in(&dir.path().join("data"), &["--listen", &address]);
     assert_eq!(node.url(), address);
@@ -89,7 +89,7 @@ async fn curl_and_the_commands_reach_a_node_at_a_path() {
 }
 
 #[tokio::test]
-async fn a_path_is_free_after_a_stop_and_after_a_kill() {
+async fn a_socket_path_is_reusable_after_a_stop_or_a_kill() {
     let (dir, address) = socket();
     let data_dir = dir.path().join("data");
     let flags = ["--listen", address.as_str()];
@@ -123,7 +123,7 @@ async fn a_path_is_free_after_a_stop_and_after_a_kill() {
 
 /// The main endpoint and the probes may use a path and an address, or the reverse.
 #[tokio::test]
-async fn probes_have_a_path_of_their_own() {
+async fn probes_have_their_own_unix_socket() {
     let (dir, address) = socket();
     let _node = Node::start_in(&dir.path().join("data"), &["--probe-listen", &address]);
     for (args, succeeds) in [
@@ -137,7 +137,7 @@ async fn probes_have_a_path_of_their_own() {
 /// A client that does not read a long response is disconnected. For a Unix socket, only the node
 /// can notice that.
 #[tokio::test]
-async fn who_takes_no_answer_is_cut_off_at_a_path_too() {
+async fn a_client_that_never_reads_is_disconnected_from_a_unix_socket() {
     use std::io::{Read, Write};
     use std::os::unix::net::UnixStream;
 

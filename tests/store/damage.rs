@@ -345,7 +345,7 @@ fn runs_are_merged_and_old_files_removed() {
 }
 
 #[test]
-fn a_store_is_open_once() {
+fn a_store_cannot_be_opened_twice() {
     let dir = tempfile::tempdir().expect("a directory");
     let store = open_disk(dir.path()).expect("opened");
     let second = open_disk(dir.path()).map(|_| ());

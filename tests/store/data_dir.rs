@@ -13,7 +13,7 @@ use proptest::prelude::*;
 use super::harness::{count, insert, open_disk, owner, shape, tenant};
 
 #[test]
-fn a_directory_is_made_and_known_again() {
+fn a_directory_is_created_and_recognized_on_reopening() {
     let parent = tempfile::tempdir().expect("a directory");
     let path = parent.path().join("deep/data");
     let first = DataDir::open(&path, &owner()).expect("made");
@@ -82,7 +82,7 @@ fn a_store_whose_directory_is_gone_commits_nothing() {
 
 /// An ingest is not a commit, but its end is acknowledged like one.
 #[test]
-fn a_store_whose_directory_is_gone_takes_no_snapshot_in() {
+fn a_store_whose_directory_is_gone_ingests_no_snapshot() {
     let parent = tempfile::tempdir().expect("a directory");
     let path = parent.path().join("data");
     let mut store = open_disk(&path).expect("made");
@@ -155,7 +155,7 @@ fn refusal(path: &Path, expected: &ExpectedOwner) -> String {
 }
 
 #[test]
-fn a_counter_adopts_what_serve_made_when_it_is_told_to() {
+fn a_counter_adopts_a_single_node_directory_on_request() {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path();
     let options = DiskOptions::default();
@@ -195,7 +195,7 @@ fn a_counter_adopts_what_serve_made_when_it_is_told_to() {
 }
 
 #[test]
-fn adoption_takes_the_cluster_on_once() {
+fn adoption_sets_the_cluster_id_only_once() {
     let dir = tempfile::tempdir().expect("a directory");
     drop(DataDir::open(dir.path(), &local()).expect("made"));
     let of_cluster = |cluster| ExpectedOwner {
@@ -219,7 +219,7 @@ fn an_interrupted_adoption_is_finished() {
 }
 
 #[test]
-fn nothing_is_adopted_where_there_is_nothing() {
+fn adoption_needs_an_existing_store() {
     let parent = tempfile::tempdir().expect("a directory");
     let path = parent.path().join("mistyped");
     let told = refusal(&path, &adopting("c1"));
@@ -273,7 +273,7 @@ fn mode(path: &Path) -> u32 {
 }
 
 #[test]
-fn what_is_made_is_for_its_owner_only() {
+fn created_files_are_private_to_their_owner() {
     let parent = tempfile::tempdir().expect("a directory");
     let path = parent.path().join("deep/data");
     // More than one full memtable, so that there are runs and checkpoints.

@@ -48,7 +48,7 @@ fn assert_reads(dir: &Path, ids: u32) {
 }
 
 #[test]
-fn it_shows_the_generation() {
+fn a_read_only_store_shows_the_generation() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut store = open_disk(dir.path()).expect("opened");
     let kept = KeptGeneration {
@@ -62,7 +62,7 @@ fn it_shows_the_generation() {
 }
 
 #[test]
-fn it_shows_what_a_killed_store_committed() {
+fn a_read_only_store_shows_the_commits_before_a_kill() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut ids = 0;
     // Fewer keys than a memtable holds, about as many, several runs, and compacted runs, with
@@ -82,7 +82,7 @@ fn it_shows_what_a_killed_store_committed() {
 }
 
 #[test]
-fn what_a_crash_left_stays() {
+fn a_read_only_open_keeps_the_leftovers_of_a_crash() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut store = open_disk(dir.path()).expect("opened");
     work(&mut store, 0, 60);

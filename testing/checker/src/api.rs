@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_says_all_that_it_asks_for() {
+    fn a_request_path_has_all_options_of_the_read() {
         let mut ledger = Ledger::new(1);
         let token = ledger.posts(0, "t", &["a"]);
         let end = "consistency=session&timeout_ms=0";
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_what_was_asked_for_or_none() {
+    fn an_answer_that_does_not_match_its_request_is_rejected() {
         let one = count_of("t");
         let json = json!({"tenant": "t", "count": 3, "exact": true});
         let shown = Shown::Counts(vec![3]);

@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tenant_that_appears_during_a_read_is_learned_of() {
+    fn a_tenant_first_seen_during_a_read_is_tracked() {
         let mut ledger = Ledger::new(1);
         let begun = ledger.begin(read(count_of("t")));
         ledger.attempts("t", &["a"]);
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn exact_counts_do_not_go_backwards_in_a_life() {
+    fn exact_counts_never_fall_within_an_incarnation() {
         let mut ledger = Ledger::new(2);
         ledger.posts(0, "t", &["a"]);
         ledger.attempts("t", &["b", "c"]);
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn every_count_of_several_is_judged() {
+    fn each_count_of_a_multi_tenant_read_is_checked() {
         let mut ledger = Ledger::new(1);
         ledger.posts(0, "s", &["a"]);
         ledger.posts(0, "t", &["a"]);

@@ -130,7 +130,7 @@ mod tests {
     use crate::{Ledger, Measure, Violation, What};
 
     #[test]
-    fn a_replay_finds_what_was_found_before() {
+    fn a_replay_reproduces_the_original_verdicts() {
         let (sender, events) = mpsc::channel();
         let mut ledger = Ledger::new(2);
         ledger.listen(Box::new(move |event| {

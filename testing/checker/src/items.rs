@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn another_coordinator_counts_it_when_it_is_asked_strongly_or_with_the_token() {
+    fn strong_and_token_reads_see_items_of_another_coordinator() {
         let mut ledger = Ledger::new(2);
         let token = ledger.posts(0, "t", &["a"]);
         let other = read(ask("a")).at(1, 1);
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_shown_once_is_counted_for_the_rest_of_the_life() {
+    fn a_visible_item_stays_visible_within_an_incarnation() {
         let mut ledger = Ledger::new(2);
         ledger.attempts("t", &["a", "b"]);
         let begun = ledger.begin(read(ask("b")));

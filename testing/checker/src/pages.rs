@@ -139,7 +139,7 @@ mod tests {
     const ALL: [(&str, u64); 3] = [("a", 1), ("b", 2), ("c", 3)];
 
     #[test]
-    fn whole_and_cut_pages_are_right() {
+    fn complete_and_truncated_pages_are_accepted() {
         let mut ledger = three();
         for (what, shown) in [
             (page("", 3, None), shows(&ALL, None)),
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_demands_its_tenants() {
+    fn a_listing_must_include_the_tenants_of_its_token() {
         let mut ledger = Ledger::new(2);
         let token = ledger.posts(0, "a", &["1", "2"]);
         let other = read(page("", 1, None)).at(1, 1);
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_have_their_form_though_they_are_not_exact() {
+    fn inexact_pages_must_still_be_well_formed() {
         let mut ledger = three();
         let mut judge = |what: What, shown: Shown| {
             let begun = ledger.begin(read(what));

@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_is_asked_for_in_every_way() {
+    fn plans_cover_every_kind_of_read_and_consistency() {
         let (ledger, habits) = ledger();
         let mut dice = Dice::new();
         let mut seen = BTreeSet::new();
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_are_followed_and_news_is_looked_at_again() {
+    fn cursors_are_followed_and_newly_visible_items_are_read_again() {
         let mut dice = Dice::new();
         let page = Page {
             prefix: "t".to_owned(),

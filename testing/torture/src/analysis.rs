@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_counts_the_time_without_success_from_its_begin_to_the_next() {
+    fn downtime_is_attributed_to_a_fault_until_the_next_fault() {
         let mut script = Script::new();
         script.post(1_000, "a");
         script.read(1_000, count(1));

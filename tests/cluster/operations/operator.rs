@@ -89,7 +89,7 @@ fn skip(cluster: &mut Cluster, name: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_counter_that_cannot_read_a_batch_stands_until_it_is_skipped() {
+async fn a_counter_that_cannot_read_a_batch_stalls_until_the_batch_is_skipped() {
     let mut cluster = Cluster::start(Setup::new()).await;
     cluster.post_surely(0, &items("asd", 0, 10)).await;
     publish(&cluster, "", &Cluster::queue("c1"));
@@ -135,7 +135,7 @@ async fn a_counter_that_cannot_read_a_batch_stands_until_it_is_skipped() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_batch_that_nobody_can_read_is_given_up_by_the_operator_alone() {
+async fn only_the_operator_can_discard_an_unreadable_batch() {
     let mut cluster = Cluster::start(Setup::new()).await;
     cluster.post_surely(0, &items("asd", 0, 10)).await;
     assert_eq!(cluster.exact_count(0, "asd", "").await, 10);
@@ -163,7 +163,7 @@ async fn a_batch_that_nobody_can_read_is_given_up_by_the_operator_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_local_directory_moves_behind_the_broker_with_every_count() {
+async fn a_single_node_directory_joins_a_cluster_with_every_count() {
     let mut cluster = Cluster::prepare(Setup::new());
     let data_dir = cluster.data_dir("c1");
     let mut local = Node::start_in(&data_dir, &[]);

@@ -91,7 +91,7 @@ pub(super) fn restore_by(heading: &str, cluster: &Cluster, from: (&str, &str), n
 
 /// The replicas that moved at a change of the counters have other names and directories.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_with_partitions_is_backed_up_under_load_and_loses_everything() {
+async fn a_partitioned_cluster_is_backed_up_under_load_and_restored_after_total_loss() {
     let names = ["c1", "c2", "c3"];
     let mut cluster = Cluster::prepare(
         Setup::new()

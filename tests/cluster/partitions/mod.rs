@@ -137,7 +137,7 @@ async fn any_counter_may_be_away() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_two_counters_reads_name_what_only_they_hold() {
+async fn reads_name_the_unavailable_partitions_while_two_counters_are_down() {
     let mut cluster = Cluster::start(Setup::new().divided().patient()).await;
     let listed = cluster.replicas_hold(0).await;
     let holders = |partition: u16| -> Vec<&str> {
@@ -347,7 +347,7 @@ async fn a_change_with_a_wrong_name_can_be_corrected() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_with_another_division_is_refused() {
+async fn a_node_with_other_partition_settings_is_refused() {
     let mut cluster = Cluster::start(setup()).await;
     cluster.post_surely(0, &items("asd", 0, 50)).await;
     let others = [

@@ -115,7 +115,7 @@ async fn one_command_adds_a_counter_and_one_replaces_a_dead_one() {
 
 /// A coordinator that starts with such a change goes on with the counters before it.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_counter_that_never_comes_is_taken_back() {
+async fn a_counter_that_never_comes_can_be_withdrawn() {
     let mut cluster = Cluster::start(setup().coordinators(2)).await;
     let mut load = Load::light(&cluster).await;
     let applied = placement(&mut cluster, "apply --add typo --yes");

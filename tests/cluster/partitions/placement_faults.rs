@@ -55,7 +55,7 @@ async fn every_process_is_killed_in_each_stage_of_a_change() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: cargo xtask test --all"]
-async fn a_counter_that_joined_and_died_is_taken_back() {
+async fn a_counter_that_joined_and_died_can_be_withdrawn() {
     let (mut cluster, mut load, _) = adding(setup()).await;
     leaving(&mut cluster).await;
     cluster.destroy_disk("c5");
@@ -127,7 +127,7 @@ async fn the_broker_is_replaced_during_a_change() {
 /// From the setting to a file on one coordinator and to none on the other nodes, one by one.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: cargo xtask test --all"]
-async fn a_cluster_goes_over_to_one_file() {
+async fn a_cluster_migrates_from_flags_to_one_counters_file() {
     let mut setup = setup().coordinators(2).followers(&["c5"]);
     setup.counters_file = false;
     let mut cluster = Cluster::start(setup).await;

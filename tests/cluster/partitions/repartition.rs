@@ -6,7 +6,7 @@ use crate::cluster::{Cluster, Setup};
 use crate::node::{items, run};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_is_divided_by_way_of_a_backup() {
+async fn a_cluster_is_repartitioned_through_a_backup() {
     let _turn = super::BUSY.lock().await;
     let mut old = Cluster::start(Setup::new()).await;
     old.post_surely(0, &items("asd", 0, 100)).await;

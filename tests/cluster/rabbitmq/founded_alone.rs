@@ -127,7 +127,7 @@ async fn says_what_to_do(cluster: &mut Cluster, who: &str, counter: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: cargo xtask test --all"]
-async fn queues_that_are_grown_as_told_survive_the_first_node() {
+async fn queues_grown_as_advised_survive_the_loss_of_the_first_node() {
     let mut cluster = founded_on_one_node().await;
     cluster.post_surely(0, &items("asd", 0, 10)).await;
     for name in NAMES {
@@ -177,8 +177,7 @@ async fn queues_that_are_grown_as_told_survive_the_first_node() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: cargo xtask test --all"]
-async fn queues_whose_only_node_is_lost_are_made_again_and_nothing_is_exact_before_it_is_accepted()
-{
+async fn queues_of_a_lost_node_are_recreated_and_inexact_until_the_loss_is_accepted() {
     let mut cluster = founded_on_one_node().await;
     cluster.post_surely(0, &items("asd", 0, 10)).await;
     join_two(&mut cluster).await;

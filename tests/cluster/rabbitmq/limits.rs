@@ -12,7 +12,7 @@ use crate::wait;
 
 /// A post that exceeds the broker's message size, and posts that exceed it together.
 #[tokio::test(flavor = "multi_thread")]
-async fn posts_larger_than_a_message_may_be_are_counted_in_parts() {
+async fn posts_above_the_message_size_limit_are_split() {
     let broker = Broker::with_settings("max_message_size = 20000\n");
     let mut cluster = Cluster::start(Setup::on(broker).patient()).await;
     // 12 bytes an item.
@@ -66,7 +66,7 @@ pub async fn says(cluster: &mut Cluster, who: &str, part: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn too_few_channels_are_said_by_the_settings_name() {
+async fn a_low_channel_limit_is_reported_with_the_name_of_the_setting() {
     let broker = Broker::with_settings("channel_max = 8\n");
     let mut cluster = Cluster::prepare(Setup::on(broker).counters(&["c1"]));
     cluster.start_coordinators();
@@ -80,7 +80,7 @@ async fn too_few_channels_are_said_by_the_settings_name() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_the_user_may_not_is_said_and_waited_for() {
+async fn missing_broker_permissions_are_reported_and_retried() {
     let mut cluster = Cluster::prepare(Setup::new().counters(&["c1"]));
     let broker = Arc::clone(&cluster.broker);
     let vhost = cluster.vhost.clone();
@@ -97,7 +97,7 @@ async fn what_the_user_may_not_is_said_and_waited_for() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_queue_too_many_is_said_and_waited_for() {
+async fn an_exceeded_queue_limit_is_reported_and_retried() {
     let mut cluster = Cluster::prepare(Setup::new().counters(&["c1"]));
     let broker = Arc::clone(&cluster.broker);
     let vhost = cluster.vhost.clone();

@@ -121,19 +121,19 @@ async fn finish(load: Load, cluster: &mut Cluster, unnamed: &[&str]) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: cargo xtask test --all"]
-async fn a_paused_node_goes_on_with_old_bindings_when_partitions_are_ignored() {
+async fn stale_bindings_of_a_paused_node_are_survived_in_ignore_mode() {
     joiners_meet_a_node_that_was_paused("ignore").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: cargo xtask test --all"]
-async fn a_paused_node_goes_on_with_old_bindings_until_a_minority_is_paused() {
+async fn stale_bindings_of_a_paused_node_are_survived_in_pause_minority_mode() {
     joiners_meet_a_node_that_was_paused("pause_minority").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: cargo xtask test --all"]
-async fn a_paused_node_goes_on_with_old_bindings_until_partitions_are_healed() {
+async fn stale_bindings_of_a_paused_node_are_survived_in_autoheal_mode() {
     joiners_meet_a_node_that_was_paused("autoheal").await;
 }
 

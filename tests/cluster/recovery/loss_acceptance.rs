@@ -41,7 +41,7 @@ fn desk(cluster: &mut Cluster) -> LossClient {
 
 /// The acceptance waits in the queue of a counter that loses its disk after the plan was made.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_counter_that_loses_its_disk_after_the_plan_is_not_complete_by_it() {
+async fn a_loss_plan_does_not_complete_a_counter_that_lost_its_disk_afterwards() {
     let mut cluster = Cluster::start(Setup::new()).await;
     cluster.post_surely(0, &items("asd", 0, 10)).await;
     lose_all_disks(&mut cluster, 10).await;
@@ -97,7 +97,7 @@ async fn a_counter_that_loses_its_disk_after_the_plan_is_not_complete_by_it() {
 /// A coordinator cannot know whether the last batch of another running coordinator was
 /// acknowledged. Only that coordinator can.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_last_batch_of_another_coordinator_is_signed_for_at_that_one() {
+async fn the_loss_of_a_last_batch_must_be_accepted_at_its_own_coordinator() {
     let mut cluster = Cluster::start(Setup::new().coordinators(2)).await;
     cluster.post_surely(1, &items("asd", 0, 10)).await;
     let strong = "consistency=strong";

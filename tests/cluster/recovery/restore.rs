@@ -142,7 +142,7 @@ async fn a_broker_restored_from_definitions_is_not_taken_for_the_old_one() {
 /// While the broker accepts no messages, no renewal of the generation succeeds. Its memory becomes
 /// free only when counters empty their queues.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_counter_that_starts_while_the_broker_takes_nothing_empties_its_queue() {
+async fn a_counter_that_starts_while_publishing_is_blocked_drains_its_queue() {
     let mut cluster = Cluster::start(Setup::on(Broker::private())).await;
     cluster.counter("c1").process.kill();
     cluster.post_surely(0, &items("asd", 0, 10)).await;

@@ -79,7 +79,7 @@ async fn a_coordinator_of_partitions_needs_keys_and_no_key_is_the_secret() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn connections_of_strangers_to_a_counter_give_way_to_a_coordinator() {
+async fn a_counter_evicts_unauthenticated_connections_for_a_coordinator() {
     let mut cluster = Cluster::prepare(Setup::new().counters(&["c1"]));
     let flags = ["--connections-max=8", "--idle-timeout-ms=600s"];
     let url = cluster.start_counter("c1", &flags).process.url();

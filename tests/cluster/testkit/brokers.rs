@@ -28,7 +28,7 @@ fn filled(node: &BrokerNode, vhost: &Vhost, count: u64) -> Client {
 }
 
 #[test]
-fn virtual_hosts_are_apart_and_their_queues_can_be_handled() {
+fn virtual_hosts_are_isolated_and_their_queues_can_be_managed() {
     let broker = Broker::shared();
     let node = broker.node(0);
     let (one, two) = (broker.new_vhost(), broker.new_vhost());
@@ -57,7 +57,7 @@ fn virtual_hosts_are_apart_and_their_queues_can_be_handled() {
 }
 
 #[test]
-fn what_a_killed_broker_confirmed_is_there_in_its_next_life() {
+fn confirmed_messages_survive_a_killed_broker() {
     let broker = Broker::private();
     let vhost = broker.new_vhost();
     let node = broker.node(0);
@@ -135,7 +135,7 @@ async fn a_swallowed_confirm_leaves_its_message_in_the_queue() {
 }
 
 #[test]
-fn a_cluster_of_three_survives_one_and_takes_back_a_lost_one() {
+fn a_cluster_of_three_survives_a_node_failure_and_readmits_a_lost_node() {
     let broker = Broker::of_three();
     let vhost = broker.new_vhost();
     let mut through_first = filled(broker.node(0), &vhost, 5);

@@ -48,7 +48,7 @@ async fn is_reset(stream: &mut TcpStream) -> bool {
 }
 
 #[tokio::test]
-async fn a_relay_passes_and_cuts() {
+async fn a_relay_forwards_data_and_cuts_connections() {
     let (listener, relay) = relay().await;
     let (mut client, mut server) = pair(&listener, &relay).await;
     passes(&mut client, &mut server, "hello").await;
@@ -61,7 +61,7 @@ async fn a_relay_passes_and_cuts() {
 }
 
 #[tokio::test]
-async fn a_relay_that_is_down_resets_whoever_comes() {
+async fn a_relay_that_is_down_resets_new_connections() {
     let (listener, relay) = relay().await;
     relay.down();
     match TcpStream::connect(("127.0.0.1", relay.port())).await {
@@ -84,7 +84,7 @@ async fn the_end_of_a_stream_passes_too() {
 }
 
 #[tokio::test]
-async fn a_stall_holds_one_way_and_loses_nothing() {
+async fn a_stall_blocks_one_direction_and_loses_nothing() {
     let (listener, relay) = relay().await;
     let (mut client, mut server) = pair(&listener, &relay).await;
     relay.flow(Forwarding::Stall, Forwarding::Pass);
@@ -102,7 +102,7 @@ async fn a_stall_holds_one_way_and_loses_nothing() {
 }
 
 #[tokio::test]
-async fn a_client_is_held_where_it_says_something() {
+async fn a_relay_blocks_a_client_once_at_a_byte_pattern() {
     let (listener, relay) = relay().await;
     let (mut client, mut server) = pair(&listener, &relay).await;
     relay.hold_at(b"wait");
@@ -119,7 +119,7 @@ async fn a_client_is_held_where_it_says_something() {
 }
 
 #[tokio::test]
-async fn what_is_swallowed_is_never_seen() {
+async fn swallowed_bytes_are_never_delivered() {
     let (listener, relay) = relay().await;
     let (mut client, mut server) = pair(&listener, &relay).await;
     let answer = async {
@@ -137,7 +137,7 @@ async fn what_is_swallowed_is_never_seen() {
 }
 
 #[tokio::test]
-async fn an_orphaned_server_is_not_told() {
+async fn a_half_open_connection_stays_open_for_the_server() {
     let (listener, relay) = relay().await;
     let (mut client, mut server) = pair(&listener, &relay).await;
     relay.orphan();

@@ -30,7 +30,7 @@ const JSON: (&str, &str) = ("Content-Type", "application/json");
 const NDJSON: (&str, &str) = ("Content-Type", "application/x-ndjson");
 
 #[tokio::test]
-async fn half_of_a_surrogate_pair_is_one_items_fault() {
+async fn a_lone_surrogate_invalidates_only_its_item() {
     let node = Node::start(&[]);
     for (body, pointer) in [
         (
@@ -47,7 +47,7 @@ async fn half_of_a_surrogate_pair_is_one_items_fault() {
 }
 
 #[tokio::test]
-async fn a_byte_order_mark_is_skipped_and_places_are_of_the_body() {
+async fn a_byte_order_mark_is_skipped_but_counts_in_error_positions() {
     let node = Node::start(&[]);
     let item = "\u{feff}{\"id\":\"5\",\"tenant\":\"asd\"}";
     let answer = node.post_as(Some("application/json"), item).await;
@@ -61,7 +61,7 @@ async fn a_byte_order_mark_is_skipped_and_places_are_of_the_body() {
 }
 
 #[tokio::test]
-async fn packed_bodies_are_read_and_bounded() {
+async fn compressed_bodies_are_read_and_bounded() {
     let node = Node::start_with_many_cores(&["--body-bytes-max", "100000"]);
     let many = serde_json::to_vec(&items("z", 0, 1_000)).expect("JSON");
     let zipped = gzip(&many);
@@ -108,7 +108,7 @@ async fn packed_bodies_are_read_and_bounded() {
 }
 
 #[tokio::test]
-async fn a_post_is_told_what_was_new() {
+async fn a_response_reports_the_new_items() {
     let mut node = Node::start(&[]);
     let body = json!([
         {"id": "1", "tenant": "n"},
@@ -131,7 +131,7 @@ async fn a_post_is_told_what_was_new() {
 /// Clients post the same ids at the same time, in bodies of all sizes. All answers together report
 /// each id as new once.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_id_that_is_new_is_told_to_one_post() {
+async fn an_id_is_reported_as_new_to_only_one_post() {
     const CLIENTS: u64 = 16;
     const POSTS: u64 = 20;
     let node = Node::start(&[]);
@@ -173,7 +173,7 @@ fn faults(answer: &ApiResponse) -> Vec<(u64, String)> {
 }
 
 #[tokio::test]
-async fn the_valid_items_of_a_body_count_where_that_is_asked_for() {
+async fn a_partial_post_counts_its_valid_items() {
     let node = Node::start(&["--items-max", "1000"]);
     let body = json!([
         {"id": "1", "tenant": "p"}, {"id": 2.5, "tenant": "p"}, {"id": "3", "tenant": "p"}, 4
@@ -233,7 +233,7 @@ async fn the_valid_items_of_a_body_count_where_that_is_asked_for() {
 
 /// Errors take memory from the same limit as bodies: a small body may have many.
 #[tokio::test]
-async fn faults_take_no_more_memory_than_bodies_may() {
+async fn item_errors_count_against_the_memory_limit_of_bodies() {
     let node = Node::start(&["--body-bytes-max", "30000", "--bodies-bytes-max", "100000"]);
     let bad = format!("[{}]", vec!["0"; 10_000].join(","));
     let answer = post(&node, "/items?partial=true", &[JSON], bad.into_bytes()).await;
@@ -264,7 +264,7 @@ async fn unknown_parameters_are_named_with_the_nearest_known_one() {
 }
 
 #[tokio::test]
-async fn a_body_that_is_not_what_its_headers_say_is_told_what_it_is() {
+async fn a_mislabelled_body_gets_an_error_that_names_its_format() {
     let node = Node::start(&[]);
     let array = items("a", 0, 2);
     let lines = format!("{}\n{}\n", array[0], array[1]).into_bytes();

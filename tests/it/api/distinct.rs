@@ -136,7 +136,7 @@ async fn a_user_counts_once_until_corrected_voided_or_erased() {
 }
 
 #[tokio::test]
-async fn of_names_one_dimension_and_an_unknown_one_gets_a_warning() {
+async fn the_of_parameter_takes_one_dimension_and_warns_of_an_unknown_one() {
     let node = Node::start(&[]);
     post_all(&node, [used("m", 1, 1, "l", "ida")]).await;
     for path in ["/items/m/meters/cost", "/meters/cost"] {

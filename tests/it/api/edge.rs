@@ -17,7 +17,7 @@ fn raw(node: &Node, sent: &str) -> String {
 }
 
 #[test]
-fn bytes_that_are_no_request_are_answered_with_a_problem() {
+fn malformed_http_gets_a_problem_response() {
     let node = Node::start(&[]);
     let good = "GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n";
     let path = "a".repeat(70_000);
@@ -120,7 +120,7 @@ async fn an_unwanted_body_keeps_the_connection_up_to_a_mebibyte() {
 
 /// A client that sends only half of the announced body gets the answer, without a long delay.
 #[tokio::test]
-async fn who_stops_in_the_middle_of_a_refused_body_gets_the_refusal() {
+async fn a_client_that_stalls_in_a_refused_body_gets_the_refusal() {
     let node = Node::start(&[]);
     let begun = std::time::Instant::now();
     let address = node.url().trim_start_matches("http://");
@@ -159,7 +159,7 @@ async fn a_request_has_one_host() {
 }
 
 #[tokio::test]
-async fn other_hosts_and_other_pages_are_kept_out() {
+async fn foreign_hosts_and_origins_are_refused() {
     let node = Node::start(&[
         "--cors-origins",
         "https://app.example",
@@ -245,7 +245,7 @@ async fn a_page_behind_a_proxy_gets_its_scripts_and_refusals_are_counted() {
 }
 
 #[tokio::test]
-async fn methods_are_those_of_the_resource() {
+async fn each_resource_lists_its_allowed_methods() {
     let node = Node::start(&[]);
     let ask = |method: Method, path: &str| ApiResponse::of(node.request(method, path));
     let allowed = ask(Method::OPTIONS, "/items").await;

@@ -104,7 +104,7 @@ async fn an_event_is_an_item_with_a_time_and_survives_a_kill() {
 }
 
 #[tokio::test]
-async fn an_event_without_a_time_is_of_now() {
+async fn an_event_without_a_time_gets_the_current_time() {
     let (node, from) = (Node::start(&[]), this_quarter());
     post(&node, &[], &json!({"id": "1", "tenant": "a"})).await;
     assert_eq!(since(&node, from).await, 1);

@@ -59,7 +59,7 @@ async fn a_connection_that_says_nothing_is_closed() {
 }
 
 #[tokio::test]
-async fn one_address_has_no_more_connections_than_it_may() {
+async fn connections_are_limited_per_address() {
     let node = Node::start(&["--address-connections-max", "3"]);
     let ask = "GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n";
     let mut open = Vec::new();
@@ -85,7 +85,7 @@ async fn one_address_has_no_more_connections_than_it_may() {
 
 /// An orchestrator must not kill a node because it has many clients.
 #[tokio::test]
-async fn probes_are_answered_when_as_many_connections_are_open_as_may() {
+async fn probes_are_answered_at_the_connection_limit() {
     let node = Node::start(&["--connections-max", "2"]);
     let ask = |path: &str| format!("GET {path} HTTP/1.1\r\nHost: x\r\n\r\n");
     let held: Vec<_> = (0..2)
@@ -130,7 +130,7 @@ async fn probes_have_an_address_of_their_own() {
 
 /// Incomplete headers do not delay a shutdown.
 #[tokio::test]
-async fn a_half_sent_head_does_not_hold_up_the_end() {
+async fn incomplete_headers_do_not_delay_shutdown() {
     let mut node = Node::start(&["--drain-timeout-ms", "60000"]);
     let (_half, _) = node.send_raw(b"GET /healthz HT", "");
     let (_half_after_a_post, _) = node.send_raw(
@@ -163,7 +163,7 @@ async fn a_half_sent_head_does_not_hold_up_the_end() {
 }
 
 #[tokio::test]
-async fn bodies_received_at_once_share_bounded_room() {
+async fn concurrent_bodies_share_a_memory_limit() {
     let node = Node::start(&["--body-bytes-max", "10000", "--bodies-bytes-max", "10000"]);
     let item = json!({"id": "1", "tenant": "a", "pad": "x".repeat(2_000)});
     // An announced body reserves no room.
@@ -197,7 +197,7 @@ async fn bodies_received_at_once_share_bounded_room() {
 
 /// Connections must not use the open files that the store needs.
 #[tokio::test]
-async fn connections_leave_files_to_the_store() {
+async fn connections_leave_file_descriptors_for_the_store() {
     let dir = tempfile::tempdir().expect("a directory");
     let data_dir = dir.path().join("data");
     let node = Node::start_limited(
@@ -233,7 +233,7 @@ async fn connections_leave_files_to_the_store() {
 
 /// The client closes its side and waits for the answer, as `nc -N` does.
 #[tokio::test]
-async fn a_client_that_ends_its_side_is_answered() {
+async fn a_half_closed_connection_is_answered() {
     let node = Node::start(&[]);
     let item = r#"{"id":"1","tenant":"a"}"#;
     let head = format!(

@@ -90,7 +90,7 @@ async fn reads_honour_their_options() {
 }
 
 #[tokio::test]
-async fn a_token_that_nobody_covers_is_waited_for_and_then_said_to_be_inexact() {
+async fn a_read_with_an_uncovered_token_waits_and_is_then_inexact() {
     let node = Node::start(&[]);
     let stranger = Node::start(&[]);
     node.post(&items("a", 0, 2)).await;

@@ -89,7 +89,7 @@ async fn the_url_names_the_fields_of_items_events_and_voids() {
 }
 
 #[tokio::test]
-async fn what_does_not_count_as_sent_is_in_the_report_the_metrics_and_the_status() {
+async fn flagged_items_appear_in_the_report_the_metrics_and_the_status() {
     let node = Node::start(&[]);
     ApiResponse::of(node.request(Method::DELETE, "/tenants/gone")).await;
     // Large enough to be parsed on another thread.

@@ -92,7 +92,7 @@ async fn a_voided_id_leaves_count_and_usage_whichever_came_first() {
 }
 
 #[tokio::test]
-async fn a_request_with_a_mistake_takes_nothing_back() {
+async fn an_invalid_request_deletes_nothing() {
     let node = Node::start(&[]);
     ok(node.post(&items("a", 0, 2)).await);
     for (method, path) in [
@@ -276,7 +276,7 @@ async fn tenants_of_any_name_are_erased_and_reopened_at_the_same_time() {
 }
 
 #[tokio::test]
-async fn a_reopening_ends_without_its_client() {
+async fn a_reopening_completes_after_its_client_disconnects() {
     let mut node = Node::start(&SHAPES[1]);
     ok(node.post(&items("a", 0, 100)).await);
     delete(&node, "/tenants/a").await;

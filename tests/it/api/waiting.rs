@@ -48,7 +48,7 @@ async fn reads_whose_clients_have_gone_are_given_up() {
 }
 
 #[tokio::test]
-async fn a_client_that_ends_its_side_is_told_soon_what_is_known() {
+async fn a_half_closed_connection_gets_an_early_answer() {
     let node = Node::start(&[]);
     assert_eq!(node.post(&items("a", 1, 3)).await.status, 200);
     let begun = Instant::now();
@@ -75,7 +75,7 @@ async fn a_client_that_ends_its_side_is_told_soon_what_is_known() {
 }
 
 #[tokio::test]
-async fn reads_that_wait_leave_others_alone() {
+async fn waiting_reads_do_not_block_other_requests() {
     let node = Node::start(&[]);
     let posted = node.post(&items("a", 1, 3)).await;
     let own = posted.json["token"].as_str().expect("a token");

@@ -184,7 +184,7 @@ async fn counts_are_read() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn people_get_a_table() {
+async fn the_default_output_is_a_table() {
     let node = Node::start(&[]);
     let ran = run(&[
         "bench",
@@ -207,7 +207,7 @@ async fn people_get_a_table() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_the_node_refuses_ends_the_run() {
+async fn a_refusal_by_the_node_ends_the_run() {
     let node = Node::start(&["--items-max", "5"]);
     let ran = bench(node.url(), &["--items-per-request", "6"]);
     assert_failed(&ran, "rejected with 413: ");
@@ -216,7 +216,7 @@ async fn what_the_node_refuses_ends_the_run() {
 }
 
 #[test]
-fn nobody_there_is_said_in_one_line() {
+fn an_unreachable_node_is_reported_in_one_line() {
     assert_failed(
         &bench("http://127.0.0.1:1", &[]),
         "no answer: 127.0.0.1:1: ",
@@ -230,7 +230,7 @@ fn nobody_there_is_said_in_one_line() {
 }
 
 #[test]
-fn a_count_that_cant_be_fails_the_run() {
+fn an_impossible_count_fails_the_run() {
     let url = fake(9, 0);
     let ran = run(&[
         "bench",
@@ -271,7 +271,7 @@ fn assert_failed(ran: &Ran, words: &str) {
 }
 
 #[test]
-fn what_is_refused_or_closed_is_sent_again() {
+fn requests_are_retried_after_a_refusal_or_a_closed_connection() {
     let url = fake(10, 3);
     let flags = ["--requests", "10", "--connections", "2", "--tenants", "1"];
     let common = ["bench", "--url", &url, "--json", "--warmup-s", "0"];

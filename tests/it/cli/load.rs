@@ -87,7 +87,7 @@ pub fn accepted(body: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_comes_slowly_through_a_pipe_does_not_wait_for_more() {
+async fn rows_from_a_slow_pipe_are_posted_without_waiting_for_more() {
     let node = Node::start(&[]);
     for (format, head) in [("ndjson", ""), ("csv", "id,tenant\n")] {
         let args = ["load", "--url", node.url(), "--format", format, "-"];
@@ -219,7 +219,7 @@ async fn refused_items_are_named_by_line_and_left_out_on_request() {
 }
 
 #[test]
-fn what_a_proxy_answers_for_a_while_is_tried_again_and_told() {
+fn transient_proxy_errors_are_retried_and_reported() {
     let server = server(|(_, body), before| match before {
         0 => answer("502 Bad Gateway", "", "<html>"),
         1 => answer("429 Too Many Requests", "retry-after: 1\r\n", ""),
@@ -246,7 +246,7 @@ fn what_a_proxy_answers_for_a_while_is_tried_again_and_told() {
 }
 
 #[test]
-fn what_is_too_large_or_too_slow_is_halved() {
+fn oversized_or_slow_requests_are_halved() {
     for (status, posts) in [("413 Payload Too Large", 3), ("408 Request Timeout", 4)] {
         let server = server(move |(_, body), _| match body.lines().count() {
             0..=25 => accepted(body),
@@ -334,7 +334,7 @@ fn behind_a_proxy(args: &[&str], no_proxy: &str) -> std::process::Output {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn loopback_is_asked_past_any_proxy_and_others_by_it() {
+async fn loopback_bypasses_the_proxy_and_other_hosts_use_it() {
     let node = Node::start(&[]);
     let (_dir, path) = file("items.ndjson", lines(0..3));
     let port = node.url().rsplit(':').next().expect("a port");

@@ -176,7 +176,7 @@ async fn a_steady_pipe_is_posted_and_a_signal_posts_its_whole_rows() {
 }
 
 #[test]
-fn a_request_that_signals_abandon_is_in_doubt() {
+fn a_request_abandoned_on_a_signal_has_an_unknown_outcome() {
     let server = server(|_, _| {
         loop {
             std::thread::park();

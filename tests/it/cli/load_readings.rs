@@ -20,7 +20,7 @@ fn total(node: &Node, meter: &str) -> String {
 }
 
 #[test]
-fn a_load_tells_what_repeated_ids_leave_out_and_is_corrected_by_a_revision() {
+fn a_load_reports_amounts_lost_to_repeated_ids_and_a_revision_corrects_them() {
     let node = Node::start(&[]);
     let (_dir, path) = file("a.csv", [HEADER, FIRST, SECOND].concat());
     let load = format!("load {path} {FLAGS} --id-column invoice --dimension-column land=country");
@@ -97,7 +97,7 @@ fn load_costs(node: &Node, rows: &str, flags: &str) -> Ran {
 }
 
 #[test]
-fn a_load_tells_which_rows_the_service_has_otherwise() {
+fn a_load_reports_rows_that_conflict_with_stored_readings() {
     let node = Node::start(&["--partitions", "2"]);
     let load = |rows, flags| load_costs(&node, rows, flags);
     let first = "1,1,0 2,1,0 3,1,0 4,1,9 5,1,0 6,1,0 7,1,0";

@@ -102,7 +102,7 @@ fn an_address_in_use_and_a_directory_of_something_else_are_refused() {
 }
 
 #[test]
-fn verify_makes_nothing_of_a_directory_that_is_not_ours() {
+fn verify_creates_nothing_in_a_foreign_directory() {
     let dir = tempfile::tempdir().expect("a directory");
     for path in [dir.path().to_owned(), dir.path().join("none")] {
         let path = path.display().to_string();
@@ -158,7 +158,7 @@ async fn a_damaged_file_is_refused_by_name_and_offset_and_left_as_it_is() {
 }
 
 #[test]
-fn help_and_version_teach() {
+fn help_and_version_are_informative() {
     let version = run(&["--version"]);
     assert_eq!(
         version.stdout,

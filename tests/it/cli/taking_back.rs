@@ -325,7 +325,7 @@ fn erase_trusts_only_an_exact_list_of_its_prefix() {
 }
 
 #[test]
-fn erase_reads_all_pages_and_tells_how_far_it_came() {
+fn erase_reads_all_pages_and_reports_partial_progress() {
     let page = |tenant, next: Option<&str>| {
         let tenants = json!([{"tenant": tenant, "count": 1}]);
         ok(&json!({"tenants": tenants, "exact": true, "next_cursor": next}))

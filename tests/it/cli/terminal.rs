@@ -18,7 +18,7 @@ fn assert_is_harmless(shown: &str, line: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_command_lets_a_name_turn_a_terminal_around() {
+async fn every_command_escapes_bidi_controls_on_a_terminal() {
     let (node, dir) = (Node::start(&[]), tempfile::tempdir().expect("made"));
     let item = json!({"id": NAME, "tenant": NAME});
     node.post(&item).await;

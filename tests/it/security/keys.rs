@@ -267,7 +267,7 @@ async fn a_listing_of_many_prefixes_waits_for_a_token_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_key_that_uses_more_than_it_may_is_told_to_wait() {
+async fn a_key_over_its_limit_is_told_to_wait() {
     let dir = tempfile::tempdir().expect("a directory");
     let data_dir = dir.path().join("data");
     let scopes = ["--scope=write", "--scope=read"];

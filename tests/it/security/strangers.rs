@@ -73,7 +73,7 @@ async fn small_bodies_that_never_end_stop_no_other_client() {
 }
 
 #[test]
-fn keys_that_everybody_can_change_are_refused() {
+fn world_writable_keys_are_refused() {
     let dir = tempfile::tempdir().expect("a directory");
     add(dir.path(), "k", &["--scope=read"]);
     fs::set_permissions(dir.path().join("KEYS"), Permissions::from_mode(0o666)).expect("set");
@@ -97,7 +97,7 @@ fn send(address: &str, request: &str) -> TcpStream {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn strangers_cannot_keep_the_connections_for_probes() {
+async fn unauthenticated_clients_cannot_hold_the_connections_for_probes() {
     let probes = free_address().to_string();
     let node = Node::start(&["--connections-max=2", "--probe-listen", &probes]);
     for url in [node.url(), &format!("http://{probes}")] {

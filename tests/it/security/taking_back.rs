@@ -105,7 +105,7 @@ async fn the_scope_delete_is_audited_and_limited_to_its_tenants() {
 }
 
 #[tokio::test]
-async fn taking_back_is_audited_without_keys_and_without_ids() {
+async fn deletions_are_audited_without_keys_and_without_ids() {
     let audit = tempfile::NamedTempFile::new().expect("a file");
     let path = audit.path().display().to_string();
     let node = Node::start(&["--audit-file", &path, "--log", "debug"]);
@@ -125,7 +125,7 @@ async fn taking_back_is_audited_without_keys_and_without_ids() {
 }
 
 #[tokio::test]
-async fn no_page_of_another_origin_takes_anything_back() {
+async fn cross_origin_pages_cannot_delete() {
     for flags in [&[][..], &["--cors-origins", "*"]] {
         let node = Node::start(flags);
         node.post(&json!({"id": "personal", "tenant": "eu-1"}))
@@ -158,7 +158,7 @@ async fn no_page_of_another_origin_takes_anything_back() {
 }
 
 #[tokio::test]
-async fn no_page_takes_anything_back_from_an_open_service_by_a_name_of_its_own() {
+async fn dns_rebinding_cannot_delete_from_an_open_service() {
     let node = Node::start(&[
         "--listen",
         "0.0.0.0:0",

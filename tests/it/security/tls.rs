@@ -57,7 +57,7 @@ async fn a_certificate_is_replaced_without_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_certificate_of_another_time_replaces_none() {
+async fn a_certificate_outside_its_validity_period_is_not_reloaded() {
     let mut certificate = Certificate::new();
     let node = start(&certificate);
     let clients = [certificate.client(), certificate.client()];
@@ -83,7 +83,7 @@ async fn a_certificate_of_another_time_replaces_none() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_end_of_a_certificate_is_told_until_it_is_renewed() {
+async fn certificate_expiry_is_reported_until_renewal() {
     const METRIC: &str = "headcount_tls_certificate_expiry_timestamp_seconds";
     let (mut certificate, probes) = (Certificate::new(), free_address().to_string());
     let soon = now_ms() / 1_000 + 13 * 86_400 + 3_600;

@@ -76,7 +76,7 @@ async fn a_removed_lock_lets_no_second_process_in() {
 
 /// An earlier release locks only `LOCK`, so it would start on this directory.
 #[tokio::test]
-async fn a_process_whose_lock_is_another_file_stops() {
+async fn a_process_stops_when_its_lock_file_is_replaced() {
     let (mut node, _parent) = node_with_items().await;
     let lock = node.data_dir().join("LOCK");
     fs::rename(&lock, node.data_dir().join("LOCK.old")).expect("renamed");
@@ -147,7 +147,7 @@ async fn nothing_is_acknowledged_once_the_journal_is_deleted() {
 
 /// Another process may use the directory by then.
 #[tokio::test]
-async fn nothing_is_written_once_the_directory_is_anothers() {
+async fn nothing_is_written_after_the_directory_is_taken_over() {
     for harm in [
         "rm $d/LOCK",
         "cp -al $d $d.links; mv $d $d.moved; mv $d.links $d",
@@ -200,7 +200,7 @@ async fn a_relative_path_is_resolved_once() {
 
 /// The link is the last component of the path, or an earlier one.
 #[tokio::test]
-async fn a_link_that_leads_elsewhere_stops_a_process() {
+async fn a_retargeted_symlink_stops_the_process() {
     for (target, data_dir) in [("a/data", "link"), ("a", "link/data")] {
         let parent = tempfile::tempdir().expect("a directory");
         let link = parent.path().join("link");

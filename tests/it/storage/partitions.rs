@@ -11,7 +11,7 @@ use headcount_testkit::wait::long;
 const FLAGS: [&str; 2] = ["--partitions", "3"];
 
 #[tokio::test]
-async fn a_divided_service_answers_like_another_also_after_a_crash() {
+async fn a_partitioned_service_answers_like_an_unpartitioned_one_even_after_a_crash() {
     let mut node = Node::start(&FLAGS);
     for _ in 0..2 {
         node.post(&items("asd", 0, 1_000)).await;

@@ -11,7 +11,7 @@ use crate::api::reading_list::listed;
 use crate::node::{Node, items};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn meters_survive_every_tool_and_go_with_their_tenant() {
+async fn meters_survive_every_tool_and_are_erased_with_their_tenant() {
     let (dir, auto) = (TempDir::new().expect("made"), ["--partitions", "auto"]);
     let start = |name: &str| Node::start_in(&dir.path().join(name), &auto);
     let mut node = Node::start_in(&dir.path().join("data"), &["--partitions", "2"]);

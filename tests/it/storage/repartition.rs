@@ -30,7 +30,7 @@ fn checksum(ran: &Ran) -> &str {
 }
 
 #[tokio::test]
-async fn a_killed_service_is_divided_and_united_with_every_item_once() {
+async fn a_killed_service_is_split_and_merged_with_every_item_once() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut node = Node::start(&[]);
     node.post(&items("b", 0, 1)).await;
@@ -81,7 +81,7 @@ async fn a_locked_service_stays_locked() {
 }
 
 #[tokio::test]
-async fn nothing_is_made_of_a_directory_that_may_lack_items() {
+async fn a_directory_that_may_lack_items_is_not_repartitioned() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut node = Node::start(&["--partitions", "2"]);
     node.post(&items("asd", 0, 100)).await;

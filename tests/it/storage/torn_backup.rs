@@ -85,7 +85,7 @@ async fn an_erasure_during_a_backup_is_in_all_its_partitions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_reopening_during_a_backup_leaves_one_life_of_the_tenant() {
+async fn a_backup_never_mixes_data_from_before_and_after_a_reopening() {
     let dir = TempDir::new().expect("made");
     let (node, backup) = paused_backup(dir.path()).await;
     start_over(&node, 50_000).await;

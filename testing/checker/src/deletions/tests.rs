@@ -46,7 +46,7 @@ fn right(ledger: &mut Ledger, how: impl Fn(Read) -> Read) -> Vec<u64> {
 }
 
 #[test]
-fn an_attempted_deletion_may_hold_and_a_required_one_must() {
+fn an_attempted_deletion_may_be_visible_and_a_required_one_must_be() {
     for (change, left) in [(void(), 1), (Change::Erase("t".to_owned()), 0)] {
         let mut ledger = ledger();
         ledger.deletions.attempt(&change);

@@ -45,7 +45,7 @@ fn distinct_counts_an_id_in_each_bucket_and_once_in_the_total() {
 }
 
 #[test]
-fn new_knows_the_time_before_its_period() {
+fn ids_seen_before_a_period_are_not_new() {
     let mut ledger = Ledger::new(1);
     ledger.posts_events(0, &[("a", 1), ("b", 1), ("a", 0)]);
     assert!(!ledger.accepts(&second(New), 2, &[2]));
@@ -70,7 +70,7 @@ fn a_late_event_may_move_an_id_but_neither_doubles_nor_loses_it() {
 }
 
 #[test]
-fn sessions_strong_reads_tokens_and_starts_require_what_they_do_of_counts() {
+fn usage_has_the_same_consistency_rules_as_counts() {
     let mut ledger = Ledger::new(2);
     let early = ledger.begin(second(Distinct));
     let token = ledger.posts_events(0, &[("a", 1)]);
