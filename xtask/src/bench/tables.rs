@@ -1,7 +1,7 @@
 //! The tables of the README and the manual, between `<!-- bench: NAME -->` and `<!-- end -->`.
 //!
-//! Invariant: it is pure; a page has only figures of the given results, and names the strongest
-//! peer wherever it is ahead by more than the noise.
+//! Invariant: it is pure; a page has only figures of the given results, and names a winner only
+//! if the lead exceeds the noise and holds in nearly every round.
 
 use super::plan::{Line, Plan, Table};
 use super::results::{Results, Summary, summary};
@@ -14,6 +14,12 @@ const END: &str = "<!-- end -->";
 
 /// Two figures that differ by less than this factor are level.
 const NOISE: f64 = 1.1;
+/// A winner may lose one of this many rounds.
+const ROUNDS_PER_LOSS: usize = 6;
+/// With fewer rounds, a lead in speed must be at least [`ROUND_NOISE`].
+const ROUNDS_MIN: usize = 3;
+/// The factor by which two rounds of one contender often differ on a virtual machine.
+const ROUND_NOISE: f64 = 2.0;
 
 /// `page` with the present content of all its tables.
 ///
@@ -131,18 +137,42 @@ fn ahead(table: &Table, line: &Line, results: &Results) -> String {
     let peers = peers
         .iter()
         .filter(|(_, key)| table.reference.as_ref() != Some(key));
-    // Of the medians that the table shows, so that a reader can check it.
-    let leads = peers.filter_map(|(peer, key)| {
-        let lead = summary(&own)?.median / summary(&results.series(&line.of(key)))?.median;
-        Some((if is_rate(&of) { lead } else { 1.0 / lead }, peer))
-    });
-    match leads.min_by(|a, b| a.0.total_cmp(&b.0)) {
-        None => String::new(),
-        Some((lead, _)) if lead >= NOISE => format!("{ours}, {} ×", digits(lead)),
-        Some((lead, peer)) if lead * NOISE <= 1.0 => {
-            format!("**{peer}**, {} ×", digits(1.0 / lead))
+    let lead = |own: f64, other: f64| {
+        if is_rate(&of) {
+            own / other
+        } else {
+            other / own
         }
-        Some((_, peer)) => format!("level with {peer}"),
+    };
+    // The ratio of the medians that the table shows, so that a reader can check it.
+    let leads = peers.filter_map(|(peer, key)| {
+        let other = results.series(&line.of(key));
+        Some((
+            lead(summary(&own)?.median, summary(&other)?.median),
+            peer,
+            other,
+        ))
+    });
+    let Some((overall, peer, other)) = leads.min_by(|a, b| a.0.total_cmp(&b.0)) else {
+        return String::new();
+    };
+    let rounds = own
+        .iter()
+        .filter_map(|(round, own)| Some(lead(*own, *other.get(round)?)));
+    let upsets = rounds
+        .clone()
+        .filter(|lead| lead.total_cmp(&1.0) != overall.total_cmp(&1.0));
+    let (factor, rounds) = (overall.max(1.0 / overall), rounds.count());
+    // Sizes hardly depend on the machine's speed.
+    let is_unproven = rounds < ROUNDS_MIN && factor < ROUND_NOISE && !of.contains("_bytes");
+    if factor < NOISE {
+        format!("level with {peer}")
+    } else if upsets.count() * ROUNDS_PER_LOSS > rounds || is_unproven {
+        "no clear lead".to_owned()
+    } else if overall > 1.0 {
+        format!("{ours}, {} ×", digits(factor))
+    } else {
+        format!("**{peer}**, {} ×", digits(factor))
     }
 }
 
@@ -202,6 +232,28 @@ mod tests {
             | p99 | 2.1 ms | 2.0 ms | 90 ms | level with A |\n\
             <!-- end -->\nb";
         assert_eq!(page.as_deref(), Ok(expected));
+    }
+
+    #[test]
+    fn a_winner_leads_in_nearly_every_round() {
+        for (rates, expected) in [
+            (&[15, 15, 15, 15, 15, 15, 9][..], "We, 1.5 ×"),
+            (&[15, 15, 15, 15, 15, 9, 9], "no clear lead"),
+            (&[5, 5, 11], "no clear lead"),
+            (&[5, 5, 9], "**A**, 2.0 ×"),
+            (&[15], "no clear lead"),
+        ] {
+            let (mut results, table) = (Results::default(), plan().tables.remove(0));
+            for (round, rate) in (1..).zip(rates) {
+                results.add("w/we", round, json!({ "items_per_s": rate }));
+                results.add("w/a", round, json!({ "items_per_s": 10 }));
+            }
+            assert_eq!(
+                ahead(&table, &table.lines[0], &results),
+                expected,
+                "{rates:?}"
+            );
+        }
     }
 
     #[test]
