@@ -1,6 +1,6 @@
 //! `cargo xtask torture`: starts the torture machine of `testing/torture`.
 //!
-//! Invariant: the program is the one that `cargo build --release` makes, unless `--debug` is given.
+//! Invariant: unless `--debug` is given, the program is the release build that benchmarks measure.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -83,7 +83,7 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
 /// Builds the program and the torture machine. Returns their paths.
 fn build(workspace: &Workspace, is_debug: bool) -> Result<(PathBuf, PathBuf), String> {
     if !is_debug {
-        let program = workspace.build("release", ["--bin", "headcount"])?;
+        let program = workspace.build("release", ["--package", "headcount"])?;
         let torture = workspace.build("release", ["--package", "headcount-torture"])?;
         return Ok((program, torture));
     }
