@@ -63,7 +63,7 @@ async fn what_is_acknowledged_while_stopping_is_there_afterwards() {
 
 /// A load balancer learns of the shutdown late, because it requests `/readyz` only now and then.
 #[tokio::test]
-async fn readiness_goes_before_the_listener() {
+async fn readiness_fails_before_the_listener_closes() {
     let mut node = Node::start(&["--shutdown-delay-ms", "5000"]);
     node.post(&items("a", 0, 5)).await;
     let told = Instant::now();
@@ -162,7 +162,7 @@ async fn a_request_that_never_ends_does_not_hold_up_the_stop_for_ever() {
 }
 
 #[tokio::test]
-async fn connections_that_say_nothing_do_not_spoil_the_stop() {
+async fn silent_connections_do_not_prevent_a_clean_shutdown() {
     let mut node = Node::start(&["--drain-timeout-ms", "200"]);
     node.post(&items("a", 0, 1)).await;
     let address = node.url().trim_start_matches("http://").to_owned();

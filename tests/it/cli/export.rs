@@ -130,7 +130,7 @@ fn a_mistake_adds_nothing() {
 }
 
 #[test]
-fn an_add_claims_only_what_it_knows() {
+fn add_reports_only_outcomes_that_are_certain() {
     let known = (200, json!({"accepted": 1, "new": 0}));
     let (url, _) = scripted(vec![problem(503), known.clone(), known, problem(503)]);
     assert_eq!(output(&url, "add a 1"), "1 accepted\n");
@@ -206,7 +206,7 @@ fn one_page_that_is_not_exact_fails_the_list() {
 }
 
 #[test]
-fn a_page_is_asked_for_again_and_smaller_from_an_earlier_release() {
+fn pages_are_retried_and_shrink_for_an_earlier_release() {
     let (first, last) = (page("a", true, true), page("b", true, false));
     let (url, targets) = scripted(vec![problem(400), first, problem(503), last]);
     assert_eq!(output(&url, "export --after T"), "tenant,count\na,2\nb,2\n");
@@ -235,7 +235,7 @@ fn control_characters_are_escaped_in_every_format() {
 }
 
 #[test]
-fn a_terminal_shows_progress_or_rows_that_cannot_turn_its_text() {
+fn a_terminal_shows_progress_or_rows_with_bidi_controls_escaped() {
     let on_terminal = |redirection: &str| {
         let (url, _) = scripted(vec![page("a\u{202e}", true, true), page("b", true, false)]);
         let line = format!("\"$PROGRAM\" export --url {url} {redirection}");

@@ -88,7 +88,7 @@ fn add_and_void_halve_what_is_too_slow_or_too_large() {
 }
 
 #[test]
-fn a_coordinator_that_is_not_there_is_said_in_one_line() {
+fn an_unreachable_coordinator_is_reported_in_one_line() {
     let gone = run(&[
         "count",
         "--url",
@@ -299,7 +299,7 @@ async fn load_says_that_it_stopped_at_a_missing_file() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn readers_that_have_gone_stop_neither_server_nor_commands() {
+async fn a_closed_output_pipe_stops_neither_server_nor_commands() {
     let dir = tempfile::tempdir().expect("a directory");
     let url = format!("http://127.0.0.1:{}", ports::free_port());
     let mut server = headcount()
@@ -387,7 +387,7 @@ async fn a_command_that_is_refused_says_where_its_key_goes() {
 }
 
 #[test]
-fn a_key_is_listed_so_that_each_tenant_is_told_from_the_next() {
+fn the_key_list_separates_tenant_names_unambiguously() {
     let dir = tempfile::tempdir().expect("a directory");
     let key = |args: &str| {
         let mut command = headcount();

@@ -167,7 +167,7 @@ fn later_pages_end_where_the_first_did_and_shrink_only_for_a_while() {
 }
 
 #[test]
-fn what_is_not_exact_or_not_complete_is_marked_and_fails() {
+fn inexact_or_incomplete_usage_is_marked_and_fails() {
     for (flag, mark) in [
         ("--format=table", "\na  2  not exact\nb  2\n"),
         ("--format=csv", ",2,false\nb,"),

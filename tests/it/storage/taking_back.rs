@@ -95,7 +95,7 @@ async fn a_smaller_store_replaces_the_backup_of_another_only_with_all_its_batche
 
 /// Replicas that were restored with one epoch never exchange what only one of them has.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stopped_service_with_as_many_but_other_keys_is_another_history() {
+async fn equally_many_but_different_keys_restore_under_another_epoch() {
     let dir = fixture();
     let restore = |to: &str| {
         let restore = format!("restore --from folder --data-dir {to}");

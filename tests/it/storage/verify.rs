@@ -33,7 +33,7 @@ fn allow(path: &Path, mode: u32) {
 }
 
 #[tokio::test]
-async fn verify_reads_a_copy_that_it_may_not_write() {
+async fn verify_reads_a_read_only_copy() {
     let (mut node, parent) = node_with_items().await;
     // Killed, so that there is something to recover.
     node.kill();
@@ -68,7 +68,7 @@ async fn verify_reads_a_copy_that_it_may_not_write() {
 }
 
 #[tokio::test]
-async fn verify_writes_nothing_where_it_may() {
+async fn verify_leaves_a_writable_directory_unchanged() {
     let (mut node, _parent) = node_with_items().await;
     node.kill();
     let data_dir = node.data_dir().to_owned();
@@ -156,7 +156,7 @@ async fn verify_makes_no_store() {
 }
 
 #[tokio::test]
-async fn verify_says_that_it_may_not_look() {
+async fn verify_reports_missing_read_permission() {
     let (mut node, parent) = node_with_items().await;
     node.kill();
     let closed = parent.path().join("closed");
