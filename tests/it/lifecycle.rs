@@ -22,7 +22,7 @@ async fn sigterm_and_ctrl_c_drain_and_end_with_zero() {
             "--data-dir",
             &node.data_dir().display().to_string(),
         ]);
-        assert_eq!(verified.stdout, "1 tenants, 5 items: all counts agree\n");
+        assert_eq!(verified.stdout, "1 tenant, 5 items: all counts agree\n");
         assert_eq!(verified.status.code(), Some(0));
     }
 }

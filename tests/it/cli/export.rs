@@ -247,5 +247,5 @@ fn a_terminal_shows_progress_or_rows_with_bidi_controls_escaped() {
     };
     assert_eq!(on_terminal(""), "tenant,count\r\na\\u202e,2\r\nb,2\r\n");
     let progress = on_terminal("> /dev/null");
-    assert!(progress.contains(" 1 tenants"), "{progress:?}");
+    assert!(progress.contains(" 1 tenant,"), "{progress:?}");
 }

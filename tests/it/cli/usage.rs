@@ -183,7 +183,7 @@ fn inexact_or_incomplete_usage_is_marked_and_fails() {
     assert!(output(&url, "usage --consistency eventual").contains("not exact"));
     failure(&url, "usage --consistency eventual", "the partitions [3]");
     let (url, _) = scripted(vec![page("a", true, true), problem(403)]);
-    let cut = failure(&url, "usage --json", "incomplete after 1 tenants");
+    let cut = failure(&url, "usage --json", "incomplete after 1 tenant:");
     assert!(serde_json::from_str::<Value>(&cut).is_err(), "{cut}");
     let (url, _) = scripted(vec![page("a", true, true), page("a", true, true)]);
     failure(&url, "usage", "repeats a page");

@@ -48,11 +48,11 @@ async fn serve_fixture(data_dir: &Path) -> Node {
 async fn voids_and_marks_are_backed_up_and_restored() {
     let dir = fixture();
     let dir = dir.path();
-    let told = "1 tenants, 390 items: all counts agree\nNot counted: 120 voided ids, 2 erased";
+    let told = "1 tenant, 390 items: all counts agree\nNot counted: 120 voided ids, 2 erased";
     assert_output(dir, "verify --data-dir folder", 0, told);
     let restore = |from: &str| {
         let restore = format!("restore --from {from} --data-dir of-{from}");
-        assert_output(dir, &restore, 0, "Restored 390 items of 1 tenants");
+        assert_output(dir, &restore, 0, "Restored 390 items of 1 tenant to");
         dir.join(format!("of-{from}"))
     };
     serve_fixture(&restore("whole.backup")).await;

@@ -59,7 +59,7 @@ async fn verify_reads_a_read_only_copy() {
     let told = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(
         String::from_utf8_lossy(&output.stdout),
-        "1 tenants, 5 items: all counts agree\n",
+        "1 tenant, 5 items: all counts agree\n",
         "{told}"
     );
     assert_eq!(output.status.code(), Some(0));
@@ -74,7 +74,7 @@ async fn verify_leaves_a_writable_directory_unchanged() {
     let data_dir = node.data_dir().to_owned();
     let before = contents(&data_dir);
     let verified = run(&["verify", "--data-dir", &data_dir.display().to_string()]);
-    assert_eq!(verified.stdout, "1 tenants, 5 items: all counts agree\n");
+    assert_eq!(verified.stdout, "1 tenant, 5 items: all counts agree\n");
     assert_eq!(contents(&data_dir), before);
 }
 
@@ -130,7 +130,7 @@ async fn salvage_keeps_what_can_be_read() {
     let before = contents(&data_dir);
     let salvaged = salvage();
     assert_eq!(salvaged.status.code(), Some(0), "{}", salvaged.stderr);
-    let told = format!("{to} has 3 items of 1 tenants; 5 items could not be read.");
+    let told = format!("{to} has 3 items of 1 tenant; 5 items could not be read.");
     assert!(salvaged.stdout.starts_with(&told), "{}", salvaged.stdout);
     let again = salvage();
     assert_eq!(again.status.code(), Some(1), "{}", again.stdout);
