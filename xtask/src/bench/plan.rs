@@ -34,6 +34,8 @@ pub struct Table {
     pub reference: Option<String>,
     #[serde(default)]
     pub spread: bool,
+    #[serde(default)]
+    pub relative: bool,
     pub columns: Vec<(String, String)>,
     pub lines: Vec<Line>,
 }

@@ -69,7 +69,12 @@ pub fn markdown(table: &Table, results: &Results) -> String {
         for (_, key) in &table.columns {
             let of = line.of(key);
             let found = summary(&results.series(&of));
-            cells.push(found.map_or_else(String::new, |found| cell(&of, found, table.spread)));
+            let base = summary(&results.series(&table.lines[0].of(key)));
+            cells.push(match (found, base.filter(|_| table.relative)) {
+                (None, _) => String::new(),
+                (Some(found), Some(base)) => format!("{} ×", digits(found.median / base.median)),
+                (Some(found), None) => cell(&of, found, table.spread),
+            });
         }
         if cells[1..].iter().all(String::is_empty) {
             continue;
