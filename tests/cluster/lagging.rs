@@ -63,7 +63,7 @@ fn item(tenant: &str, id: u64) -> Item {
 async fn ask(clients: &Clients, coordinator: usize, what: &What, timeout_ms: u64) -> Option<Shown> {
     let (life, url) = clients.coordinators[coordinator].life().expect("it runs");
     let read = Read {
-        coordinator,
+        face: coordinator,
         life,
         what: what.clone(),
         consistency: Consistency::Session,

@@ -180,7 +180,7 @@ impl Book {
     /// The least count that an exact answer may have. `token` has the distinct ids that the answer
     /// must also include.
     pub(crate) fn floor<'a>(&self, read: &Read, token: impl Iterator<Item = &'a str>) -> u64 {
-        let sight = &self.sights[read.coordinator];
+        let sight = &self.sights[read.face];
         if !self.demands(read) {
             return 0;
         }
@@ -193,9 +193,9 @@ impl Book {
         let beside = |id: &&str| {
             let known = self.ids[*id];
             if strong {
-                !known.is_certain_strongly(read.coordinator)
+                !known.is_certain_strongly(read.face)
             } else {
-                !known.is_certain(read.coordinator)
+                !known.is_certain(read.face)
             }
         };
         sight
@@ -209,8 +209,8 @@ impl Book {
             return false;
         };
         let certain = match read.consistency {
-            Consistency::Strong => known.is_certain_strongly(read.coordinator),
-            _ => known.is_certain(read.coordinator),
+            Consistency::Strong => known.is_certain_strongly(read.face),
+            _ => known.is_certain(read.face),
         };
         self.demands(read) && certain
     }
@@ -218,13 +218,13 @@ impl Book {
     /// Later events say nothing about an incarnation that has ended, so its answers need not
     /// include them.
     pub(crate) fn demands(&self, read: &Read) -> bool {
-        read.life == self.sights[read.coordinator].life && read.consistency != Consistency::Eventual
+        read.life == self.sights[read.face].life && read.consistency != Consistency::Eventual
     }
 
     /// Records the count that an exact answer has shown.
     pub(crate) fn note_count(&mut self, read: &Read, count: u64) {
         let attempted = self.attempted();
-        let sight = &mut self.sights[read.coordinator];
+        let sight = &mut self.sights[read.face];
         if read.life != sight.life {
             return;
         }
@@ -241,8 +241,8 @@ impl Book {
 
     /// Records that an exact answer has shown this item as counted.
     pub(crate) fn note_item(&mut self, read: &Read, id: &str) {
-        if read.life == self.sights[read.coordinator].life {
-            self.learn(id, |known| known.show(read.coordinator));
+        if read.life == self.sights[read.face].life {
+            self.learn(id, |known| known.show(read.face));
         }
     }
 }

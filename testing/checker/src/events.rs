@@ -59,7 +59,7 @@ impl Ledger {
     /// A coordinator answered a post of these events with 200 and this token.
     pub fn acknowledge_events(&mut self, coordinator: usize, events: &[Dated], token: &str) {
         self.tell(Event::AcknowledgedEvents {
-            coordinator,
+            face: coordinator,
             events: events.into(),
             token: token.into(),
         });

@@ -16,21 +16,18 @@ pub enum Event<'a> {
     Attempted(Cow<'a, Item>),
     Refused(Cow<'a, [Item]>),
     Started {
-        #[serde(alias = "face")]
-        coordinator: usize,
+        face: usize,
         life: u64,
     },
     Acknowledged {
-        #[serde(alias = "face")]
-        coordinator: usize,
+        face: usize,
         items: Cow<'a, [Item]>,
         token: Cow<'a, str>,
     },
     AttemptedEvent(Cow<'a, Dated>),
     RefusedEvents(Cow<'a, [Dated]>),
     AcknowledgedEvents {
-        #[serde(alias = "face")]
-        coordinator: usize,
+        face: usize,
         events: Cow<'a, [Dated]>,
         token: Cow<'a, str>,
     },
@@ -93,9 +90,12 @@ impl Replay {
             Event::Attempted(item) => self.ledger.attempt(&item),
             Event::Refused(items) => self.ledger.refuse(&items),
             Event::Unavailable(_) => {}
-            Event::Started { coordinator, life } => self.ledger.start(coordinator, life),
+            Event::Started {
+                face: coordinator,
+                life,
+            } => self.ledger.start(coordinator, life),
             Event::Acknowledged {
-                coordinator,
+                face: coordinator,
                 items,
                 token,
             } => {
@@ -104,7 +104,7 @@ impl Replay {
             Event::AttemptedEvent(event) => self.ledger.attempt_event(&event),
             Event::RefusedEvents(events) => self.ledger.refuse_events(&events),
             Event::AcknowledgedEvents {
-                coordinator,
+                face: coordinator,
                 events,
                 token,
             } => self.ledger.acknowledge_events(coordinator, &events, &token),

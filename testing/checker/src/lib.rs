@@ -133,7 +133,8 @@ pub struct Token {
 /// an incarnation.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Read {
-    pub coordinator: usize,
+    /// The index of the coordinator.
+    pub face: usize,
     pub life: u64,
     pub what: What,
     pub consistency: Consistency,
@@ -230,7 +231,10 @@ impl Ledger {
     /// Call this when a coordinator starts, if that is known: its first exact answer comes after a
     /// strong read.
     pub fn start(&mut self, coordinator: usize, life: u64) {
-        self.tell(Event::Started { coordinator, life });
+        self.tell(Event::Started {
+            face: coordinator,
+            life,
+        });
         self.deletions.start(coordinator);
         for book in self.books.values_mut() {
             book.start(coordinator, life);
@@ -240,7 +244,7 @@ impl Ledger {
     /// A coordinator answered a post with 200 and this token.
     pub fn acknowledge(&mut self, coordinator: usize, items: &[Item], token: &str) {
         self.tell(Event::Acknowledged {
-            coordinator,
+            face: coordinator,
             items: items.into(),
             token: token.into(),
         });
@@ -308,7 +312,7 @@ impl Ledger {
     /// Records the incarnation in which a coordinator is queried or has answered.
     fn enter(&mut self, read: &Read) {
         for book in self.books.values_mut() {
-            book.enter(read.coordinator, read.life);
+            book.enter(read.face, read.life);
         }
     }
 

@@ -80,7 +80,7 @@ impl Habits {
             _ => What::Page(self.some_page(dice, ledger)),
         };
         Read {
-            coordinator,
+            face: coordinator,
             life,
             what,
             consistency,

@@ -69,7 +69,7 @@ pub fn inexact(shown: Shown) -> Answer {
 
 pub fn read(what: What) -> Read {
     Read {
-        coordinator: 0,
+        face: 0,
         life: 1,
         what,
         consistency: Consistency::Session,
@@ -81,7 +81,7 @@ pub fn read(what: What) -> Read {
 impl Read {
     pub fn at(self, coordinator: usize, life: u64) -> Self {
         Self {
-            coordinator,
+            face: coordinator,
             life,
             ..self
         }

@@ -80,8 +80,8 @@ impl Sightings {
     /// Those that an exact answer must include, with these events of its token.
     pub(crate) fn required<'a>(&self, read: &Read, token: impl Iterator<Item = &'a Dated>) -> Seen {
         let mut required = self.all(|known| match read.consistency {
-            Consistency::Strong => known.is_certain_strongly(read.coordinator),
-            _ => known.is_certain(read.coordinator),
+            Consistency::Strong => known.is_certain_strongly(read.face),
+            _ => known.is_certain(read.face),
         });
         required.extend(token.map(|event| self.key(event)));
         required
@@ -91,7 +91,7 @@ impl Sightings {
     pub(crate) fn shown_within(&self, read: &Read, span: &Range<u32>) -> u64 {
         let shown = self
             .shown
-            .get(&(read.coordinator, read.life))
+            .get(&(read.face, read.life))
             .into_iter()
             .flatten();
         let within = shown.filter(|(part, _)| span.start <= part.start && part.end <= span.end);
@@ -100,7 +100,7 @@ impl Sightings {
 
     /// Records that an exact answer has shown so many ids in these quarter-hours.
     pub(crate) fn note(&mut self, read: &Read, span: Range<u32>, ids: u64) {
-        let shown = self.shown.entry((read.coordinator, read.life)).or_default();
+        let shown = self.shown.entry((read.face, read.life)).or_default();
         let most = shown.entry(span).or_default();
         *most = ids.max(*most);
     }

@@ -240,9 +240,7 @@ pub(crate) async fn read(cluster: Arc<SimCluster>, client: usize, plan: &Plan) {
             next = None;
             continue;
         };
-        let planned = next
-            .take()
-            .filter(|read: &Read| read.coordinator == coordinator);
+        let planned = next.take().filter(|read: &Read| read.face == coordinator);
         let planned = planned.unwrap_or_else(|| {
             let ledger = world.ledger.lock();
             if draws_events(plan, &mut dice) {
@@ -274,7 +272,7 @@ pub(crate) async fn ask(
     if node.life.is_over() {
         return None;
     }
-    let (coordinator, what) = (begun.read.coordinator, &begun.read.what);
+    let (coordinator, what) = (begun.read.face, &begun.read.what);
     let how = begun.read.consistency;
     let Ok((mut answer, flags)) = answer.inspect_err(|error| {
         world.tell(format_args!(

@@ -252,7 +252,7 @@ async fn is_settled(cluster: &SimCluster, coordinators: usize) -> Result<(), Str
         };
         for (what, consistency) in last_reads(cluster) {
             let read = Read {
-                coordinator,
+                face: coordinator,
                 life: node.number,
                 what,
                 consistency,
@@ -302,7 +302,7 @@ pub(crate) async fn check_last(
     let begun = cluster.world.ledger.lock().begin(read);
     let (answer, flags) = clients::answer(&cluster.world, node, &begun.read).await?;
     if !answer.exact {
-        let coordinator = begun.read.coordinator;
+        let coordinator = begun.read.face;
         return Err(format!("coordinator {coordinator} answers {answer:?}"));
     }
     if let Err(violation) = clients::judge(&cluster.world, &begun, &answer, flags) {

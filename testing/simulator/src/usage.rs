@@ -182,7 +182,7 @@ async fn check_coordinator(
     );
     for (model, what) in usage.into_iter().chain([count]) {
         let read = Read {
-            coordinator,
+            face: coordinator,
             life: node.number,
             what,
             consistency: Consistency::Session,

@@ -96,6 +96,9 @@ pub struct ProcessHandle {
     path: PathBuf,
 }
 
+/// The former name of [`ProcessHandle`].
+pub type Face = ProcessHandle;
+
 impl ProcessHandle {
     fn output(&self, life: u64) -> PathBuf {
         self.path.with_extension(format!("{life}.out"))
@@ -162,6 +165,11 @@ impl Process {
             .stderr(log.expect("a file"));
         self.child = Some(reaper::spawn(&mut self.command));
         self.handle.life.store(life, Ordering::SeqCst);
+    }
+
+    /// The former name of [`Self::handle`].
+    pub fn face(&self) -> ProcessHandle {
+        self.handle()
     }
 
     pub fn handle(&self) -> ProcessHandle {

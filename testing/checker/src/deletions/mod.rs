@@ -173,8 +173,8 @@ impl Deletions {
         });
         let required = asked.map(|tenant| {
             let mut keys = self.keys(tenant, |known| match read.consistency {
-                Consistency::Strong => known.is_certain_strongly(read.coordinator),
-                _ => known.is_certain(read.coordinator),
+                Consistency::Strong => known.is_certain_strongly(read.face),
+                _ => known.is_certain(read.face),
             });
             let token = read.after.iter().flat_map(|token| &token.change);
             let token = token
@@ -234,8 +234,7 @@ impl Deletions {
             return Err(Violation::Uncounted { tenant, id });
         }
         if counted && exact {
-            self.known(&tenant, Key::Id(asked))
-                .show(begun.read.coordinator);
+            self.known(&tenant, Key::Id(asked)).show(begun.read.face);
         }
         Ok(())
     }
@@ -263,7 +262,7 @@ impl Deletions {
                     !required.0.contains(&void) || self.may_be_erased(tenant)
                 };
                 if is_right && flags.voided && answer.exact {
-                    self.known(tenant, void).show(begun.read.coordinator);
+                    self.known(tenant, void).show(begun.read.face);
                 }
                 (tenant, is_right)
             }

@@ -35,7 +35,9 @@ pub async fn ask(
     let judged = ledger.lock().judge(&begun, &answer);
     let is_news = judged.unwrap_or_else(|violation| {
         let Read {
-            coordinator, life, ..
+            face: coordinator,
+            life,
+            ..
         } = begun.read;
         let path = api::path(&begun.read);
         panic!("{violation}\ncoordinator {coordinator} in its life {life}, {path}: {answer:?}")

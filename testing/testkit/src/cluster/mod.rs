@@ -258,6 +258,11 @@ impl Cluster {
         running.map(|(name, _)| name.clone()).collect()
     }
 
+    /// The former name of [`Self::coordinators`].
+    pub fn faces(&self) -> Vec<ProcessHandle> {
+        self.coordinators()
+    }
+
     pub fn coordinators(&self) -> Vec<ProcessHandle> {
         self.coordinators
             .iter()

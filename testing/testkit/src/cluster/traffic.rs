@@ -313,7 +313,7 @@ impl World {
                 _ => What::Item(item),
             };
             let probe = checker::Read {
-                coordinator: ask,
+                face: ask,
                 life,
                 what,
                 consistency: Consistency::Strong,
@@ -327,7 +327,7 @@ impl World {
     }
 
     async fn read(&self, read: checker::Read) -> Option<Done> {
-        let life = self.coordinators[read.coordinator].life();
+        let life = self.coordinators[read.face].life();
         let (_, url) = life.filter(|(life, _)| *life == read.life)?;
         let done = checker::ask(&self.http, &url, &self.ledger, read, REQUEST_LIMIT).await?;
         if done.answer.exact {
