@@ -2,6 +2,8 @@
 //!
 //! Invariant: only a count of one takes the singular.
 
+use std::fmt::Display;
+
 use indicatif::HumanCount;
 
 /// Chooses the wording for `count`.
@@ -11,7 +13,19 @@ pub(crate) fn agree<'w>(count: u64, singular: &'w str, plural: &'w str) -> &'w s
 
 /// Formats a count with a regular noun, as in "1 row" and "1,200 rows".
 pub(crate) fn counted(count: u64, noun: &str) -> String {
-    format!("{} {noun}{}", HumanCount(count), agree(count, "", "s"))
+    counted_plainly(HumanCount(count), noun)
+}
+
+/// Like [`counted`], but adds no separators: scripts parse the summaries of `verify` and `backup`.
+pub(crate) fn counted_plainly(count: impl Display, noun: &str) -> String {
+    counted_as(count, noun, &format!("{noun}s"))
+}
+
+/// Formats a count as it is given, with the phrase that agrees with it.
+pub(crate) fn counted_as(count: impl Display, singular: &str, plural: &str) -> String {
+    let count = count.to_string();
+    let phrase = if count == "1" { singular } else { plural };
+    format!("{count} {phrase}")
 }
 
 #[cfg(test)]

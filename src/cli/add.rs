@@ -10,11 +10,11 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use thiserror::Error;
 
-use super::noun::{counted, counted_as};
 use super::print::{print, print_json};
 use super::retry::{Retry, RetryArgs, remedy, warn};
 use super::target::Target;
 use super::{KeyArgs, UrlArgs};
+use crate::plural::{counted_as, counted_plainly};
 use headcount_calendar::{Numbers, TimeError, event_quarter, parse_instant};
 use headcount_client::{ClientError, PublicClient};
 use headcount_model::{NameError, TenantName, check_item_id};
@@ -203,7 +203,7 @@ pub(super) async fn post(
                 let why = format!(
                     "it accepted {} of {}",
                     posted.accepted,
-                    counted(sent, "item")
+                    counted_plainly(sent, "item")
                 );
                 (ClientError::Unexpected(why), true)
             }

@@ -23,7 +23,6 @@ mod listing;
 mod load;
 mod manuals;
 mod meter_hint;
-mod noun;
 mod operator;
 mod operator_args;
 mod paths;

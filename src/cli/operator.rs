@@ -8,9 +8,9 @@ use std::io::{BufRead, Write};
 
 use thiserror::Error;
 
-use super::noun::counted_as;
 use super::{AcceptLossArgs, RemakeQueueArgs, RemoveCounterArgs, SealArgs, SkipPoisonArgs, print};
 use crate::node::{self, NodeError, SealOptions};
+use crate::plural::counted_as;
 use headcount_client::ClientError;
 use headcount_model::{CounterName, Epoch};
 use headcount_rpc::messages::{Loss, LossPlan, LossReceipt, LossRequest, NotLost};

@@ -6,9 +6,9 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 use super::RepartitionArgs;
 use super::backup::{horizon_line, start_of};
-use super::noun::counted;
 use super::print::{print, print_error};
 use crate::node::{self, RepartitionError};
+use crate::plural::counted_plainly;
 
 /// Makes a data directory with another number of partitions. Returns whether the summary was
 /// written.
@@ -38,7 +38,7 @@ pub fn repartition(args: &RepartitionArgs) -> Result<bool, RepartitionError> {
     Ok(print(&format!(
         "{} has {all}{}{}, checksum {:016x}. Start {}, and do not use {} any more.\n{}",
         args.to.display(),
-        counted(found.items, "item"),
+        counted_plainly(found.items, "item"),
         super::backup::and_readings(found.reading_ids),
         found.checksum,
         start_of(&args.to, args.into.count()),

@@ -7,10 +7,10 @@ use std::path::Path;
 
 use super::SalvageArgs;
 use super::backup::{date, horizon_line, items_and_readings, start_of};
-use super::noun::{counted, counted_as};
 use super::print::print;
 use super::retry::warn;
 use crate::node::{self, FoundBackup, NodeError, Recount, Salvaged};
+use crate::plural::{counted_as, counted_plainly};
 
 const READINGS_LOST: &str = "Readings, their corrections or their voids may be lost: if there \
     were any, post all of them again, which is safe.\n";
@@ -125,7 +125,7 @@ fn summary(
             text,
             "The tenant {:?} has lost {}.",
             tenant.as_str(),
-            counted(lost, "reading")
+            counted_plainly(lost, "reading")
         );
         readings = readings.saturating_sub(lost);
     }
@@ -159,7 +159,11 @@ fn summary(
         (false, _) => "events",
     };
     let loss = loss(lost, kind, !salvaged.damaged.is_empty(), others);
-    let (to, items, tenants) = (to.display(), found.items, counted(found.tenants, "tenant"));
+    let (to, items, tenants) = (
+        to.display(),
+        found.items,
+        counted_plainly(found.tenants, "tenant"),
+    );
     let held = items_and_readings(items, readings);
     Ok(format!("{text}{to} has {held} of {tenants}; {loss}\n"))
 }

@@ -20,10 +20,10 @@ pub use self::args::{ReadingsArgs, ReadingsFormat};
 use self::layout::Layout;
 use self::pages::{ListReader, Pages};
 use super::export::{progress_bar, read_page};
-use super::noun::{counted, counted_as};
 use super::print::print;
 use super::retry::{period_error, warn};
 use super::usage::{ERASED_READINGS, NO_TENANTS, names, unknown_name};
+use crate::plural::{counted_as, counted_plainly};
 
 /// Why a list of readings failed, or is incomplete or inexact.
 #[derive(Debug, Error)]
@@ -34,7 +34,7 @@ pub enum ReadingsError {
     /// A page failed after this number of readings.
     #[error(
         "the list is incomplete after {listed}: {why}",
-        listed = counted(.0, "reading"),
+        listed = counted_plainly(.0, "reading"),
         why = period_error(.1)
     )]
     Incomplete(u64, ClientError),
@@ -178,7 +178,7 @@ impl<'a> List<'a> {
         }
         if page.next_cursor.is_none() && self.args.tenant.is_none() {
             self.tenants += 1;
-            let tenants = counted(HumanCount(self.tenants), "tenant");
+            let tenants = counted_plainly(HumanCount(self.tenants), "tenant");
             self.progress.set_message(format!("{tenants}, "));
         }
     }

@@ -141,7 +141,7 @@ async fn the_deletions_of_another_service_are_judged_against_all_partitions() {
     elsewhere
         .iter()
         .for_each(|name| cluster.counter(name).process.restart());
-    let erased = Vec::from_iter(small.map(|tenant| format!("1 items of {tenant:?}"))).join(", ");
+    let erased = Vec::from_iter(small.map(|tenant| format!("1 item of {tenant:?}"))).join(", ");
     let erased = format!("erase for good {erased}; void ");
     is_refused(&mut cluster, "c1", &[&erased, r#" items of "asd". "#]);
     assert_eq!(cluster.exact_count(0, "asd", "").await, 100);

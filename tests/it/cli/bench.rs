@@ -251,7 +251,7 @@ fn an_impossible_count_fails_the_run() {
     assert_eq!(report["requests"], 10);
     assert_eq!(report["checked"]["wrong"], 1);
     assert!(
-        ran.stderr.contains("1 of 1 tenants are wrong: b"),
+        ran.stderr.contains("wrong counts for 1 of 1 tenant: b"),
         "{}",
         ran.stderr
     );

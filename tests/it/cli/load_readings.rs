@@ -74,7 +74,7 @@ fn overlapping_exports_count_once_and_a_voided_row_stays_void() {
     assert_eq!(total(&node, "units"), "1155");
     let (_wrong, wrong) = file("c.csv", [HEADER, FIRST].concat());
     let void = format!("void --readings --id-from-row {wrong} --tenant a");
-    assert!(output(node.url(), &void).starts_with("Voided 1 readings"));
+    assert!(output(node.url(), &void).starts_with("Voided 1 reading in"));
     let again = at(node.url(), &format!("{load} --revision 1"));
     assert!(again.stderr.contains("has a new id"), "{again:?}");
     assert_eq!([total(&node, "cost"), total(&node, "units")], ["0", "18"]);

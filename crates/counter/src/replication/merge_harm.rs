@@ -336,19 +336,21 @@ impl fmt::Display for MergeHarm {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let sentences = self.harms.iter().map(|(harm, tally)| {
             let (verb, unit) = match harm {
-                Harm::Erases => ("erase for good", "items"),
-                Harm::Voids => ("void", "items"),
-                Harm::MayVoid => ("void, if they count,", "more items"),
-                Harm::RevivesItems => ("bring back from before a reopening", "items"),
-                Harm::RevivesEvents => ("bring back from before a reopening", "events"),
-                Harm::RevivesReadings => ("bring back from before a reopening", "readings"),
-                Harm::ErasesReadings => ("erase for good", "readings"),
-                Harm::VoidsReadings => ("void", "readings"),
-                Harm::CorrectsReadings => ("change", "readings"),
+                Harm::Erases => ("erase for good", "item"),
+                Harm::Voids => ("void", "item"),
+                Harm::MayVoid => ("void, if they count,", "more item"),
+                Harm::RevivesItems => ("bring back from before a reopening", "item"),
+                Harm::RevivesEvents => ("bring back from before a reopening", "event"),
+                Harm::RevivesReadings => ("bring back from before a reopening", "reading"),
+                Harm::ErasesReadings => ("erase for good", "reading"),
+                Harm::VoidsReadings => ("void", "reading"),
+                Harm::CorrectsReadings => ("change", "reading"),
             };
             let named = tally.named.iter();
-            let named =
-                named.map(|(tenant, keys)| format!("{keys} {unit} of {:?}", tenant.as_str()));
+            let named = named.map(|(tenant, keys)| {
+                let plural = if *keys == 1 { "" } else { "s" };
+                format!("{keys} {unit}{plural} of {:?}", tenant.as_str())
+            });
             let others = (tally.others > 0).then(|| format!("{} of other tenants", tally.others));
             format!("{verb} {}", Vec::from_iter(named.chain(others)).join(", "))
         });

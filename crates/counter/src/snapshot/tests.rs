@@ -285,12 +285,12 @@ fn sightings_raise_the_version_and_do_not_count_as_items() {
     for part in decode(&dated, 7).expect("intact") {
         collector.take(part);
     }
-    assert_eq!(collector.progress(), "1 events and 2 items");
+    assert_eq!(collector.progress(), "1 event and 2 items");
 }
 
 #[test]
 fn voids_and_marks_need_version_3_and_take_items_back() {
-    for (group, told) in [("\x0fa", "1 items"), ("\x0ea", "0 items")] {
+    for (group, told) in [("\x0fa", "1 item"), ("\x0ea", "0 items")] {
         let mut items = Items::from([("a".to_owned(), vec![hash(1), hash(2)])]);
         items.insert(group.to_owned(), vec![hash(1)]);
         let mut bytes = encode(&items, &[]).concat();

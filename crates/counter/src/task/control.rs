@@ -153,12 +153,12 @@ impl SnapshotCollector {
     /// Progress text for operators. Sightings arrive first, so an item count alone would look
     /// stuck.
     pub(crate) fn progress(&self) -> String {
+        let counted = |count, noun| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
+        let items = counted(self.items, "item");
         match self.sightings {
-            _ if self.readings > 0 => {
-                format!("{} items and {} readings", self.items, self.readings)
-            }
-            0 => format!("{} items", self.items),
-            events => format!("{events} events and {} items", self.items),
+            _ if self.readings > 0 => format!("{items} and {}", counted(self.readings, "reading")),
+            0 => items,
+            events => format!("{} and {items}", counted(events, "event")),
         }
     }
 
