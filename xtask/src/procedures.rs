@@ -54,7 +54,7 @@ const PROCEDURES: [(&str, &str, &str); 13] = [
     (
         "operating/backup.md#from-serve-to-a-cluster",
         "turn a service into a cluster",
-        "operations::operator::a_local_directory_moves_behind_the_broker_with_every_count",
+        "operations::operator::a_single_node_directory_joins_a_cluster_with_every_count",
     ),
     (
         "cluster/cluster.md#add-a-counter",
@@ -79,7 +79,7 @@ const PROCEDURES: [(&str, &str, &str); 13] = [
     (
         "operating/repairs.md#a-counter-cannot-decode-a-batch",
         "skip a batch that cannot be decoded",
-        "operations::operator::a_counter_that_cannot_read_a_batch_stands_until_it_is_skipped",
+        "operations::operator::a_counter_that_cannot_read_a_batch_stalls_until_it_is_skipped",
     ),
     (
         "operating/monitoring.md#monitoring",

@@ -435,7 +435,7 @@ mod tests {
         }
 
         #[test]
-        fn times_formatted_by_jiff_round_trip(seconds in EARLIEST..4_000_000_000, minutes in -900..900) {
+        fn jiff_timestamps_round_trip(seconds in EARLIEST..4_000_000_000, minutes in -900..900) {
             let instant = Timestamp::from_second(seconds).expect("valid");
             let offset = Offset::from_seconds(minutes * 60).expect("valid");
             let text = instant.display_with_offset(offset).to_string();

@@ -89,7 +89,7 @@ fn skip(cluster: &mut Cluster, name: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_counter_that_cannot_read_a_batch_stalls_until_the_batch_is_skipped() {
+async fn a_counter_that_cannot_read_a_batch_stalls_until_it_is_skipped() {
     let mut cluster = Cluster::start(Setup::new()).await;
     cluster.post_surely(0, &items("asd", 0, 10)).await;
     publish(&cluster, "", &Cluster::queue("c1"));
