@@ -8,12 +8,13 @@ use std::time::Duration;
 use headcount_client::{MeterNames, PublicClient, ReadError, UsageRequest};
 
 use super::UrlArgs;
-use super::usage::names;
 
 /// The longest time by which the lookups for a hint delay the end of a command.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 /// The most tenants whose meters one command looks up.
 const LOOKUPS_MAX: usize = 3;
+/// The most names in a hint.
+const HINT_NAMES_MAX: usize = 20;
 
 /// Builds a hint that names meters, and a command that reads the first of them.
 pub(super) struct MeterHint<'a> {
@@ -72,10 +73,21 @@ impl<'a> MeterHint<'a> {
         let all = names(meters.iter().map(|known| &known.meter));
         let noun = if meters.len() == 1 { "meter" } else { "meters" };
         Some(format!(
-            "{subject} readings, which are not counted here, in the {noun} {all}. \
-             Try: headcount usage{first}{}{selector}",
+            "{subject} readings, which only `usage --meter` reads (for this month, unless you give \
+             --from), in the {noun} {all}. Try: headcount usage{first}{}{selector}",
             self.flags
         ))
+    }
+}
+
+/// Lists the first names, in quotes.
+pub(super) fn names<'n>(all: impl ExactSizeIterator<Item = &'n String>) -> String {
+    let count = all.len();
+    let shown = Vec::from_iter(all.take(HINT_NAMES_MAX).map(|name| format!("{name:?}"))).join(", ");
+    match count {
+        0 => "none".to_owned(),
+        1..=HINT_NAMES_MAX => shown,
+        _ => format!("{shown} and {} more", count - HINT_NAMES_MAX),
     }
 }
 

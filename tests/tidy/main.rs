@@ -44,15 +44,16 @@ const CONCRETE: [&str; 6] = [
 
 /// Parts of the program, and the only other parts (`crate::`) and crates (`headcount_`) that each
 /// may name. `config` builds the limits and options that others define.
-const PROGRAM: [(&str, &str); 3] = [
+const PROGRAM: [(&str, &str); 4] = [
+    ("plural", ""),
     (
         "cli",
-        "cli config node telemetry auth books calendar client import keys loadgen model net rpc \
-         rpc_client store units",
+        "cli config node plural telemetry auth books calendar client import keys loadgen model net \
+         rpc rpc_client store units",
     ),
     (
         "config",
-        "config telemetry auth client coordinator http keys log model net units",
+        "config plural telemetry auth client coordinator http keys log model net units",
     ),
     ("telemetry", "telemetry"),
 ];

@@ -9,9 +9,10 @@ use headcount_books::{Closing, Error, Manifest, Total};
 use headcount_model::Decimal;
 
 use crate::cli::listing::visible;
+use crate::cli::meter_hint::names;
 use crate::cli::print::print;
 use crate::cli::retry::warn;
-use crate::cli::usage::{date, names, with_commas};
+use crate::cli::usage::{date, with_commas};
 
 /// Size of the output buffer.
 const CHUNK_BYTES: usize = 64 << 10;

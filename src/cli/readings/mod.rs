@@ -20,9 +20,10 @@ pub use self::args::{ReadingsArgs, ReadingsFormat};
 use self::layout::Layout;
 use self::pages::{ListReader, Pages};
 use super::export::{progress_bar, read_page};
+use super::meter_hint::names;
 use super::print::print;
 use super::retry::{period_error, warn};
-use super::usage::{ERASED_READINGS, NO_TENANTS, names, unknown_name};
+use super::usage::{ERASED_READINGS, NO_TENANTS, unknown_name};
 use crate::plural::{counted_as, counted_plainly};
 
 /// Why a list of readings failed, or is incomplete or inexact.

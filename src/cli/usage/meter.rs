@@ -15,9 +15,7 @@ use super::meter_layout::MeterLayout;
 use super::output::Output;
 use super::pager::{PageText, Report};
 use super::{UsageArgs, UsageError};
-
-/// The most names in a hint.
-const HINT_NAMES_MAX: usize = 20;
+use crate::cli::meter_hint::names;
 
 pub(in crate::cli) const NO_TENANTS: &str = "no tenant has such readings; with a tenant, this \
     command names its meters if it lacks this one";
@@ -176,14 +174,4 @@ pub(in crate::cli) fn unknown_name(
     Some(format!(
         "the meter has no dimension {unknown:?}; it has {known}"
     ))
-}
-
-pub(in crate::cli) fn names<'n>(all: impl ExactSizeIterator<Item = &'n String>) -> String {
-    let count = all.len();
-    let shown = Vec::from_iter(all.take(HINT_NAMES_MAX).map(|name| format!("{name:?}"))).join(", ");
-    match count {
-        0 => "none".to_owned(),
-        1..=HINT_NAMES_MAX => shown,
-        _ => format!("{shown} and {} more", count - HINT_NAMES_MAX),
-    }
 }
