@@ -152,7 +152,7 @@ class Scenario:
 
     def manage_backups(self, *headings: str) -> list[str]:
         """Follows sections that use the job `backup-shell`, and returns the directories left on the volume."""
-        start, stop = blocks("Manage the backup volume")
+        start, stop = blocks("Manage the backup volume") + blocks("Stop the shell")
         shell(start)
         [pod] = [pod for pod in list(self.kubelet.pods.values()) if pod.labels.get("job-name") == "backup-shell"]
         enter = shlex.join(pod.command([]))
