@@ -12,9 +12,10 @@ use tokio::time::{Instant, sleep};
 use crate::cluster::SimCluster;
 use crate::losses::{another_has_all, has_batches_of, lose_shown_batch, may_lose_disk};
 use crate::machine::Death;
+use crate::missed_move::miss_move;
 use crate::operator;
 use crate::plan::Plan;
-use crate::{missed_move, moves, restores, surroundings, twins};
+use crate::{moves, restores, surroundings, twins};
 use headcount_store::disk::sim_disk::Fault;
 
 /// A kind of fault.
@@ -240,9 +241,7 @@ async fn strike(
         Hardship::CoordinatorDies => restart_coordinator(cluster, coordinator).await,
         Hardship::BackupIsTaken => operator::back_up(cluster, name).await,
         Hardship::BackupIsRestored => restores::restore_backup(cluster, name).await,
-        Hardship::MoveIsMissed => {
-            missed_move::miss_move(cluster, name, coordinator, coordinators).await
-        }
+        Hardship::MoveIsMissed => miss_move(cluster, name, coordinator, coordinators).await,
         Hardship::CounterJoins => join_counter(cluster, coordinators).await,
         Hardship::CounterIsReplaced => {
             let has_room = cluster.names_with_former().len() < COUNTERS_MAX;
