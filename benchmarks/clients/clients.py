@@ -1,4 +1,7 @@
-"""Measures the items per second that one process of each client makes durable. docs/guides/clients.md has the command."""
+"""Measures the items per second that one process of each client makes durable.
+
+docs/performance/scaling-and-clients.md has the command.
+"""
 
 import argparse
 import json

@@ -13,7 +13,7 @@
 //! | | have the first time, then each row's difference from the previous time |
 //! | revisions | for each row |
 //! | counts | for each row, zigzag-encoded |
-//! | amounts | their length in bytes, then the [packed amounts](amounts) of each row |
+//! | amounts | their length in bytes, then the [packed amounts](super::amounts) of each row |
 //! | dimensions | a [column](super::dimensions) for each name: its length in bytes, the number of |
 //! | | its texts, the texts, and an index of them for each row that has the dimension. |
 //! | | Values that rarely repeat have one text per row instead, and no indexes |

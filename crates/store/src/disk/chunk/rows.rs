@@ -14,6 +14,9 @@ use super::{Chunk, ChunkRow, ID_BYTES_MAX, Kind, NO_HASH, amounts};
 use crate::util::bytes::Cursor;
 use headcount_model::{ItemHash, push_text};
 
+/// The assumed length of a value that repeats, such as the name of a model.
+const REPEATED_BYTES: usize = 12;
+
 /// The decoded columns of a chunk, except its packed amounts.
 pub(crate) struct AllColumns {
     fixed: FixedColumns,
@@ -109,7 +112,7 @@ impl AllColumns {
     /// About the bytes of all rows' texts. Long values that repeat are shared, and count little.
     fn text_bytes(&self) -> usize {
         let of_column = |(texts, codes): &(Texts, Short<usize>)| {
-            texts.bytes() + codes.len() + 12 * (codes.len() - texts.len())
+            texts.bytes() + codes.len() + REPEATED_BYTES * (codes.len() - texts.len())
         };
         let dimensions: usize = self.dimensions.iter().map(of_column).sum();
         self.fixed.shapes.bytes() + dimensions + self.ids.as_ref().map_or(0, Texts::bytes)

@@ -3,8 +3,8 @@
 //! Invariant: each record row that may be live is in the index, or in an open chunk of lines.
 //!
 //! Nearly every reading is the first version of its id, whose record and line are the same row. A
-//! chunk of such lines also serves as their records, so a memtable holds half as many readings
-//! again. Its rows are indexed when the chunk is full, because sorting moves them.
+//! chunk of such lines also serves as their records, so a memtable holds 50 % more readings.
+//! Its rows are indexed when the chunk is full, because sorting moves them.
 
 use std::borrow::Borrow;
 use std::hash::BuildHasher;

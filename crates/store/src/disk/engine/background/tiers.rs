@@ -12,7 +12,7 @@ use crate::disk::files::manifest::RunEntry;
 /// The usual fanout. Each new item probes the filter of every run, and rewriting a key is cheap.
 const FANOUT: u64 = 4;
 /// The fanout of a store that holds mostly readings, whose chunks are costly to rewrite. It saves a
-/// third of the rewrites, and leaves about half as many runs again.
+/// third of the rewrites, and leaves about 50 % more runs.
 const READINGS_FANOUT: u64 = 8;
 /// With fewer bytes of chunks, the rewrites cost too little to matter. Tests reach both fanouts.
 const CHUNK_BYTES_MIN: u64 = if cfg!(test) { 256 << 10 } else { 8 << 20 };
