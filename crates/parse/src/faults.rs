@@ -243,15 +243,9 @@ impl<'r> Faults<'r> {
             When::Now => true,
             When::Own(..) => false,
         });
-        // The warning about `values` covers the amounts in that field.
-        let is_covered = |name: &str| suspects.reading.is_some() && name.starts_with("values.");
-        let amount = suspects
-            .amount
-            .as_ref()
-            .filter(|suspect| !is_covered(&suspect.name));
         for (reason, field) in [
             (Reason::IGNORED_TIME, time),
-            (Reason::IGNORED_AMOUNT, amount),
+            (Reason::IGNORED_AMOUNT, suspects.amount.as_ref()),
             (Reason::IGNORED_READING, suspects.reading.as_ref()),
         ] {
             if field.is_some() {

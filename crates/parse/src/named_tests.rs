@@ -195,7 +195,11 @@ fn ignored_times_and_amounts_and_ticks_get_warnings() {
         (events, r#""time":638816976000000000"#, &["time"]),
         (events, r#""time":"638816976000000000""#, &["time"]),
         (events, r#""path":"/a","status":200"#, &[]),
-        (events, r#""revision":2,"values":{"tokens":5}"#, &["values"]),
+        (
+            events,
+            r#""revision":2,"values":{"tokens":5}"#,
+            &["values.tokens", "values"],
+        ),
         (events, r#""values":[1],"qty":5"#, &["qty", "values"]),
         (events, r#""dimensions": {"model":"a"}"#, &["dimensions"]),
         (events, r#""values":null,"dimensions":"2x3""#, &[]),

@@ -36,7 +36,6 @@ async fn a_reading_posted_as_an_item_or_event_counts_with_a_warning() {
     ] {
         for (field, json) in [
             ("values", r#"{"calls":1}"#),
-            ("values", r#"{"tokens":5}"#),
             ("dimensions", r#"{"model":"small"}"#),
             // A flat object takes the fast scanner.
             ("revision", "2"),
@@ -47,4 +46,18 @@ async fn a_reading_posted_as_an_item_or_event_counts_with_a_warning() {
     }
     assert_eq!(node.count("a").await, 1);
     assert!(node.get("/flagged").await.text.contains("ignored-reading"));
+}
+
+/// Alerts that were written for 0.6 select the reason `ignored-amount`.
+#[tokio::test]
+async fn an_amount_inside_values_is_flagged_for_both_reasons() {
+    let node = Node::start(&[]);
+    let item = serde_json::json!({"id": "1", "tenant": "a", "values": {"tokens": 5}});
+    let request = node.request(Method::POST, "/events").body(item.to_string());
+    let answer = ApiResponse::of(request.header("Content-Type", "application/json")).await;
+    assert_eq!(answer.status, 200, "{}", answer.text);
+    let flagged = node.get("/flagged").await.text;
+    for reason in ["ignored-amount", "ignored-reading"] {
+        assert!(flagged.contains(reason), "{reason}: {flagged}");
+    }
 }
