@@ -4,6 +4,7 @@
 
 use reqwest::Method;
 
+use super::meters::post;
 use crate::node::{ApiResponse, Node};
 
 /// Posts `item` alone, in an array and as NDJSON, and expects one warning about `field` each time.
@@ -53,9 +54,7 @@ async fn a_reading_posted_as_an_item_or_event_counts_with_a_warning() {
 async fn an_amount_inside_values_is_flagged_for_both_reasons() {
     let node = Node::start(&[]);
     let item = serde_json::json!({"id": "1", "tenant": "a", "values": {"tokens": 5}});
-    let request = node.request(Method::POST, "/events").body(item.to_string());
-    let answer = ApiResponse::of(request.header("Content-Type", "application/json")).await;
-    assert_eq!(answer.status, 200, "{}", answer.text);
+    post(&node, "/events", item).await;
     let flagged = node.get("/flagged").await.text;
     for reason in ["ignored-amount", "ignored-reading"] {
         assert!(flagged.contains(reason), "{reason}: {flagged}");
