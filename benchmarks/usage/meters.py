@@ -37,7 +37,7 @@ LINE = (
     '"dimensions":{"model":"model-#","region":"region-#","user":"user-#####"}}\n'
 )
 # The questions that Headcount answers from cached rollups when they are repeated.
-CACHED = "user", "users", "top", "models"
+CACHED = "sum", "odd", "user", "users", "top", "models"
 RESTARTS = 3
 # The results in units of 0.0001, by question.
 Answers = dict[str, list[int]]

@@ -61,7 +61,7 @@ fn grouped(value: f64) -> String {
 }
 
 /// Each column's heading and its candidate fields. A cell shows the first field that a result has.
-const COLUMNS: [(&str, &[&str]); 83] = [
+const COLUMNS: [(&str, &[&str]); 85] = [
     ("items/s", &["items_per_s"]),
     ("first tenth", &["part_items_per_s/0"]),
     ("last tenth", &["part_items_per_s/9"]),
@@ -101,11 +101,13 @@ const COLUMNS: [(&str, &[&str]); 83] = [
     ("one user, µs", &["user_us"]),
     ("distinct users, µs", &["users_us"]),
     ("top 10 users, µs", &["top_us"]),
+    ("largest tenant, first read, µs", &["first_sum_us"]),
     ("by model, first read, µs", &["first_models_us"]),
     ("one user, first read, µs", &["first_user_us"]),
     ("distinct users, first read, µs", &["first_users_us"]),
     ("top 10 users, first read, µs", &["first_top_us"]),
     ("between odd instants, µs", &["odd_us"]),
+    ("the same, first read, µs", &["first_odd_us"]),
     ("first closing, s", &["first_closing_seconds"]),
     ("twelfth closing, s", &["last_closing_seconds"]),
     ("spends/s, largest tenant", &["largest/spends_per_s"]),
