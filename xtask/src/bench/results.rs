@@ -46,7 +46,8 @@ pub struct Measured {
 }
 
 impl Measured {
-    fn work(&self) -> &str {
+    /// The name of the work, such as `one-64`.
+    pub fn work(&self) -> &str {
         self.key.split('/').next().unwrap_or_default()
     }
 }
