@@ -66,6 +66,7 @@ pub use reading::list::*;
 pub use reading::meters::*;
 pub use reading::page::*;
 pub use reading::question::*;
+pub use reading::totals::*;
 pub use reading::versions::*;
 pub use reading::*;
 pub use tenant_range::*;

@@ -13,8 +13,8 @@ use tokio::time::Instant;
 use super::PartitionedCoordinator;
 use crate::{Combine, Consistency, Read, ReadError, ReadOptions};
 use headcount_model::{
-    DISTINCT_PAIRS_MAX, Growth, MeterAnswer, MeterQuestion, Partition, Partitioning, TenantGrowth,
-    TenantName,
+    DISTINCT_PAIRS_MAX, Decimal, Growth, MeterAnswer, MeterQuestion, Partition, Partitioning,
+    TenantGrowth, TenantName,
 };
 use headcount_rpc::{
     ContainsQuery, CountsQuery, ListQuery, MeterQuery, ReplicaQuery, Scanned, UsageQuery,
@@ -129,6 +129,7 @@ impl Divide for MeterQuery {
             | MeterQuestion::Names(_)
             | MeterQuestion::NamesIn(_)
             | MeterQuestion::ById(..)
+            | MeterQuestion::Totals(_)
             | MeterQuestion::List(_) => true,
         }
     }
@@ -153,6 +154,11 @@ impl Divide for MeterQuery {
                 .any(is_selected),
             MeterQuestion::List(asked) => !found.list.is_blank() && is_selected(&asked.tenant),
             MeterQuestion::ById(tenant, _) => !found.by_id.is_empty() && is_selected(tenant),
+            MeterQuestion::Totals(asked) => {
+                let mut totals = found.totals.iter().flatten();
+                (!found.by_id.is_empty() || totals.any(|total| *total != Decimal::ZERO))
+                    && is_selected(&asked.tenant)
+            }
             // The answer does not say which tenant each name belongs to.
             MeterQuestion::NamesIn(_) => false,
             MeterQuestion::Names(tenant) => !found.names.is_empty() && is_selected(tenant),

@@ -4,9 +4,12 @@
 //! readings were stored. So a turn of many spends decides as that many turns of one spend would.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use super::limit::{Limit, Scope, Spend};
-use headcount_model::{Decimal, ExpiredRevisions, ItemHash, Version, VersionParts, Versions};
+use super::limit::{Limit, Spend};
+use headcount_model::{
+    Decimal, ExpiredRevisions, ItemHash, Scope, Version, VersionParts, Versions,
+};
 use headcount_rpc::messages::{LimitMeasure, Verdict};
 
 /// The state of a limit just after a decision.
@@ -32,7 +35,7 @@ pub struct Decision {
 }
 
 /// The totals that deciding `spends` needs.
-pub(super) fn scopes_of(spends: &[&Spend]) -> BTreeSet<Scope> {
+pub(super) fn scopes_of(spends: &[&Spend]) -> BTreeSet<Arc<Scope>> {
     let limits = spends.iter().flat_map(|spend| &spend.limits);
     let limited: BTreeSet<_> = limits.map(|limit| &limit.scope).collect();
     // A reading also changes the distinct counts that only other spends are limited by.
@@ -43,6 +46,7 @@ pub(super) fn scopes_of(spends: &[&Spend]) -> BTreeSet<Scope> {
             .filter_map(move |scope| scope.occurrences(reading))
     });
     occurrences
+        .map(Arc::new)
         .chain(limited.iter().copied().cloned())
         .collect()
 }
@@ -51,7 +55,7 @@ pub(super) fn scopes_of(spends: &[&Spend]) -> BTreeSet<Scope> {
 #[derive(Default)]
 pub(super) struct State {
     /// Has all [`scopes_of`] the turn's spends.
-    pub(super) totals: BTreeMap<Scope, Decimal>,
+    pub(super) totals: BTreeMap<Arc<Scope>, Decimal>,
     /// By id and meter, the version that counts, or a void.
     counting: BTreeMap<(ItemHash, String), Version>,
 }
@@ -108,7 +112,7 @@ impl State {
 
     /// What a new reading adds to a total.
     fn increase(&self, scope: &Scope, reading: VersionParts<'_>) -> Decimal {
-        let is_known = |occurrences| self.totals[&occurrences] > Decimal::ZERO;
+        let is_known = |occurrences: Scope| self.totals[&occurrences] > Decimal::ZERO;
         if scope.check(reading).is_err() || scope.occurrences(reading).is_some_and(is_known) {
             Decimal::ZERO
         } else if scope.measure == LimitMeasure::Sum {

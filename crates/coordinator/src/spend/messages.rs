@@ -3,27 +3,27 @@
 //! Invariant: forwarding changes neither a spend nor its decision.
 
 use super::decide::{Decision, Standing};
-use super::limit::{Limit, Scope, Spend};
+use super::limit::{Limit, Spend};
 use super::turn::Decided;
-use headcount_model::Token;
+use headcount_model::{Scope, Token};
 use headcount_rpc::messages::{ForwardedLimit, ForwardedSpend, SpendDecision};
 
 impl Spend {
     /// The message that forwards this spend for the API key with the name `key`.
     #[must_use]
     pub fn to_message(&self, key: Option<String>) -> ForwardedSpend {
-        let limit = |Limit { scope, max }| ForwardedLimit {
-            meter: scope.meter,
-            measure: scope.measure,
+        let limit = |Limit { scope, max }: &Limit| ForwardedLimit {
+            meter: scope.meter.clone(),
+            measure: scope.measure.clone(),
             bounds_ms: scope.bounds_ms,
-            filter: scope.filter,
-            max,
+            filter: scope.filter.clone(),
+            max: *max,
         };
         ForwardedSpend {
             tenant: self.tenant.clone(),
             id: self.id.clone(),
             version: self.version.clone(),
-            limits: self.limits.iter().cloned().map(limit).collect(),
+            limits: self.limits.iter().map(limit).collect(),
             key,
             keeps_id: self.keeps_id,
         }

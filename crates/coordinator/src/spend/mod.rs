@@ -22,8 +22,9 @@ pub(crate) mod tests;
 mod turn;
 
 pub use decide::{Decision, Standing};
-pub use headcount_rpc::messages::{LimitMeasure, Verdict};
-pub use limit::{Limit, Mismatch, Scope, Spend};
+pub use headcount_model::{LimitMeasure, Mismatch, Scope};
+pub use headcount_rpc::messages::Verdict;
+pub use limit::{Limit, Spend};
 pub use lock::{Holder, Lock};
 pub use queues::Spends;
 pub use routing::Forwarded;

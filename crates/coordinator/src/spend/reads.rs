@@ -4,11 +4,11 @@
 //! dimension, such as the daily sums of many users, are the groups of a single read.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use super::limit::Scope;
 use headcount_model::{
     Aggregate, Cell, DISTINCT_PAIRS_MAX, Decimal, DistinctOf, MeterPageQuery, Period, Quarter,
-    TenantCells, TenantName, TenantSpan,
+    Scope, TenantCells, TenantName, TenantSpan,
 };
 use headcount_rpc::messages::LimitMeasure;
 
@@ -19,13 +19,13 @@ pub(super) struct TotalsRead {
     /// The dimension in which the totals differ.
     by: Option<String>,
     /// The totals by their value of that dimension.
-    scopes: BTreeMap<String, Scope>,
+    scopes: BTreeMap<String, Arc<Scope>>,
 }
 
 /// The filters that allow a single value, and so can become groups. Grouped distinct counts may
 /// not fit into one page.
 fn single_values(scope: &Scope) -> impl Iterator<Item = (&String, &String)> {
-    let adds = !matches!(scope.measure, LimitMeasure::Distinct(_));
+    let adds = !scope.is_distinct();
     let single = scope
         .filter
         .iter()
@@ -34,9 +34,9 @@ fn single_values(scope: &Scope) -> impl Iterator<Item = (&String, &String)> {
 }
 
 /// The reads for `scopes`, in the order in which they must run.
-pub(super) fn plan(scopes: &BTreeSet<Scope>) -> Vec<TotalsRead> {
+pub(super) fn plan(scopes: &BTreeSet<Arc<Scope>>) -> Vec<TotalsRead> {
     let mut values = BTreeMap::<_, BTreeSet<_>>::new();
-    for (name, value) in scopes.iter().flat_map(single_values) {
+    for (name, value) in scopes.iter().flat_map(|scope| single_values(scope)) {
         values.entry(name).or_default().insert(value);
     }
     let mut reads = BTreeMap::<_, BTreeMap<_, _>>::new();
@@ -44,10 +44,10 @@ pub(super) fn plan(scopes: &BTreeSet<Scope>) -> Vec<TotalsRead> {
         let (by, value) = single_values(scope)
             .max_by_key(|(name, _)| values[name].len())
             .unzip();
-        let mut shared = scope.clone();
+        let mut shared = Scope::clone(scope);
         shared.filter.retain(|name, _| Some(name) != by);
         let read = reads.entry((shared, by.cloned())).or_default();
-        read.insert(value.cloned().unwrap_or_default(), scope.clone());
+        read.insert(value.cloned().unwrap_or_default(), Arc::clone(scope));
     }
     let reads = reads
         .into_iter()
@@ -75,6 +75,7 @@ impl TotalsRead {
             measure,
             bounds_ms,
             mut filter,
+            ..
         } = self.shared.clone();
         filter.extend(
             self.by
@@ -102,7 +103,7 @@ impl TotalsRead {
     }
 
     /// The totals that the read is for.
-    pub(super) fn into_scopes(self) -> impl Iterator<Item = Scope> {
+    pub(super) fn into_scopes(self) -> impl Iterator<Item = Arc<Scope>> {
         self.scopes.into_values()
     }
 
@@ -110,7 +111,7 @@ impl TotalsRead {
     pub(super) fn totals(
         self,
         found: Option<&TenantCells>,
-    ) -> impl Iterator<Item = (Scope, Decimal)> {
+    ) -> impl Iterator<Item = (Arc<Scope>, Decimal)> {
         let (aggregate, is_grouped) = (self.aggregate(), self.by.is_some());
         let cells = move |value: &String| -> Option<&[Cell]> {
             let TenantCells {

@@ -4,15 +4,17 @@
 //! has succeeded. A refusal may depend on a spend that the same turn admitted.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::Arc;
 
 use super::decide::{Decision, State, scopes_of};
-use super::limit::{Scope, Spend};
+use super::limit::{Spend, scope_bytes};
 use super::reads::{self, TotalsRead};
 use crate::{Read, ReadError, Receipt, WriteError};
 use headcount_model::{
-    Decimal, GroupName, GroupedItems, MeterAnswer, MeterQuestion, TenantItems, TenantName, Token,
+    Decimal, GroupName, GroupedItems, MeterAnswer, MeterQuestion, Scope, TenantItems, TenantName,
+    Token,
 };
-use headcount_rpc::messages::{LimitMeasure, Verdict};
+use headcount_rpc::messages::Verdict;
 
 /// The most reads of totals in a turn of several spends. Reads run one after the other, so that an
 /// expensive tenant holds only one of the permits that it shares with other tenants.
@@ -67,7 +69,7 @@ impl<E> SpendError<E> {
 }
 
 /// The totals that could not be read, each with the reason.
-pub(super) struct Unreadable<E>(BTreeMap<Scope, SpendError<E>>);
+pub(super) struct Unreadable<E>(BTreeMap<Arc<Scope>, SpendError<E>>);
 
 impl<E: Clone> Unreadable<E> {
     /// Why `spend` cannot be decided, if one of its limits is among these totals.
@@ -85,7 +87,7 @@ impl<E: Clone> Unreadable<E> {
             let Some(error) = needed.find_map(|needed| self.0.get(&needed).cloned()) else {
                 return true;
             };
-            self.0.insert(scope.clone(), error);
+            self.0.insert(Arc::clone(scope), error);
             false
         });
     }
@@ -107,8 +109,8 @@ pub(super) fn fitting(spends: &[&Spend]) -> usize {
     let (mut distinct, mut distinct_bytes, mut own_bytes) = (BTreeSet::new(), 0, 0);
     let fits = spends.iter().zip(1..).take_while(|&(spend, count)| {
         for scope in spend.limits.iter().map(|limit| &limit.scope) {
-            if matches!(scope.measure, LimitMeasure::Distinct(_)) && distinct.insert(scope) {
-                distinct_bytes += scope.bytes();
+            if scope.is_distinct() && distinct.insert(scope) {
+                distinct_bytes += scope_bytes(scope);
             }
         }
         own_bytes += spend.bytes();
@@ -193,7 +195,7 @@ async fn read_totals<B: Backend>(
     backend: &B,
     tenant: &TenantName,
     reads: Vec<TotalsRead>,
-) -> (BTreeMap<Scope, Decimal>, Unreadable<B::Error>) {
+) -> (BTreeMap<Arc<Scope>, Decimal>, Unreadable<B::Error>) {
     let (mut totals, mut unreadable) = (BTreeMap::new(), Unreadable(BTreeMap::new()));
     for read in reads {
         let found = match read.page(tenant) {

@@ -15,6 +15,7 @@ pub(crate) mod list;
 pub(crate) mod meters;
 pub(crate) mod page;
 pub(crate) mod question;
+pub(crate) mod totals;
 pub(crate) mod versions;
 
 use std::cmp::{Ordering, Reverse};

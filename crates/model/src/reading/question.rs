@@ -3,14 +3,16 @@
 //! Invariant: all versions of an id are in one partition, so the answers of partitions add up.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::list::{EntryPage, ListOf};
 use super::meters::{MeterPageQuery, TenantSpan};
 use super::page::MeterPage;
+use super::totals::TotalsOf;
 use super::versions::{ExpiredRevisions, Versions};
-use crate::{DISTINCT_PAIRS_SMALL, Horizon, ItemHash, TenantName};
+use crate::{DISTINCT_PAIRS_SMALL, Decimal, Horizon, ItemHash, TenantName};
 
 /// In a look-up by id, a partition omits further versions after this many bytes.
 pub const BY_ID_BYTES_MAX: usize = 512 << 10;
@@ -34,6 +36,10 @@ pub enum MeterQuestion {
     NamesIn(Vec<TenantSpan>),
     /// For [`MeterAnswer::by_id`].
     ById(TenantName, BTreeSet<ItemHash>),
+    /// For [`MeterAnswer::totals`] and [`MeterAnswer::by_id`]. Travels between nodes as
+    /// [`Self::ById`], with the scopes beside it.
+    #[serde(skip)]
+    Totals(Arc<TotalsOf>),
 }
 
 impl From<MeterPageQuery> for MeterQuestion {
@@ -56,6 +62,7 @@ impl MeterQuestion {
             | Self::NamesIn(_)
             | Self::Versions(..)
             | Self::ById(..)
+            | Self::Totals(_)
             | Self::List(_) => None,
         }
     }
@@ -66,6 +73,7 @@ impl MeterQuestion {
         match self {
             Self::Names(tenant) | Self::Versions(tenant, _) | Self::ById(tenant, _) => Some(tenant),
             Self::List(asked) => Some(&asked.tenant),
+            Self::Totals(asked) => Some(&asked.tenant),
             Self::NamesIn(_) => None,
             Self::Page(asked) | Self::PageBetween(asked) => match &asked.tenants[..] {
                 [TenantSpan::One(tenant)] => Some(tenant),
@@ -81,7 +89,11 @@ impl MeterQuestion {
             _ if horizon.is_none() => false,
             Self::Page(asked) | Self::PageBetween(asked) => asked.boundaries_ms()[0] < horizon.ms(),
             Self::List(asked) => asked.times_ms.start < horizon.ms(),
-            Self::Names(_) | Self::NamesIn(_) | Self::Versions(..) | Self::ById(..) => false,
+            Self::Names(_)
+            | Self::NamesIn(_)
+            | Self::Versions(..)
+            | Self::ById(..)
+            | Self::Totals(_) => false,
         }
     }
 
@@ -96,7 +108,11 @@ impl MeterQuestion {
     #[must_use]
     pub fn is_extended(&self) -> bool {
         match self {
-            Self::PageBetween(_) | Self::List(_) | Self::NamesIn(_) | Self::ById(..) => true,
+            Self::PageBetween(_)
+            | Self::List(_)
+            | Self::NamesIn(_)
+            | Self::ById(..)
+            | Self::Totals(_) => true,
             Self::Page(_) | Self::Names(_) | Self::Versions(..) => false,
         }
     }
@@ -120,6 +136,11 @@ pub struct MeterAnswer {
     /// [`BY_ID_BYTES_MAX`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub by_id: BTreeMap<ItemHash, Option<Versions>>,
+    /// The totals, in the order of [`TotalsOf::scopes`]. A total that is `None` or missing must be
+    /// read as a page: its period has expired, the store keeps no running total for it, or the
+    /// counter runs release 0.7.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub totals: Vec<Option<Decimal>>,
     /// The expired meters of the requested ids, which `versions` and `by_id` leave out.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub expired: BTreeMap<ItemHash, ExpiredRevisions>,
@@ -166,6 +187,9 @@ impl MeterAnswer {
         if let MeterQuestion::List(asked) = question {
             let both = vec![std::mem::take(&mut self.list), other.list];
             self.list = EntryPage::merge(both, asked.order);
+        }
+        if let MeterQuestion::Totals(asked) = question {
+            asked.add(&mut self.totals, &other.totals);
         }
         for (meter, names) in other.names {
             self.names.entry(meter).or_default().extend(names);

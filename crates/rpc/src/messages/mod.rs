@@ -40,11 +40,10 @@ pub(crate) mod spend;
 mod tests;
 
 pub use group::{CountsAnswers, CountsGroup};
+pub use headcount_model::LimitMeasure;
 pub use loss::{Loss, LossPlan, LossReceipt, LossRequest, NotLost};
 pub use node_group::NodeCountsGroup;
-pub use spend::{
-    ForwardedLimit, ForwardedSpend, LimitMeasure, SpendAnswer, SpendDecision, Verdict,
-};
+pub use spend::{ForwardedLimit, ForwardedSpend, SpendAnswer, SpendDecision, Verdict};
 
 use std::time::Duration;
 

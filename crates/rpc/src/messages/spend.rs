@@ -10,7 +10,7 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::SPEND_PATH;
-use headcount_model::{Decimal, Horizon, TenantName, Version, check_item_id};
+use headcount_model::{Decimal, Horizon, LimitMeasure, TenantName, Version, check_item_id};
 
 /// A spend that the sending coordinator has validated and authorized.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,18 +65,6 @@ pub struct ForwardedLimit {
     pub filter: BTreeMap<String, BTreeSet<String>>,
     /// The greatest total.
     pub max: Decimal,
-}
-
-/// What a limit adds up.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum LimitMeasure {
-    /// The amounts.
-    Sum,
-    /// The readings.
-    Count,
-    /// The different values of this dimension.
-    Distinct(String),
 }
 
 /// What became of a spend.

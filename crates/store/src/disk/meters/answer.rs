@@ -52,6 +52,10 @@ pub(crate) struct Begun {
 
 impl Begun {
     pub(crate) fn new(question: MeterQuestion, committed: &CommittedState) -> Self {
+        let question = match question {
+            MeterQuestion::Totals(of) => MeterQuestion::ById(of.tenant.clone(), of.ids.clone()),
+            other => other,
+        };
         Self {
             question,
             erased: Arc::clone(committed.erased()),
@@ -92,6 +96,7 @@ impl Begun {
                 self.complete_to = self.complete_to.take().into_iter().chain(last).min();
                 self.memory.push(excerpt);
             }
+            MeterQuestion::Totals(_) => {}
             MeterQuestion::Names(tenant) => self.memory.push(meters.excerpt_of(tenant)),
             MeterQuestion::NamesIn(spans) => self.memory.push(meters.shapes_in(spans)),
             MeterQuestion::List(asked) => self.memory.push(meters.excerpt_of(&asked.tenant)),
@@ -180,6 +185,7 @@ impl Begun {
                     }
                 }
             }
+            MeterQuestion::Totals(_) => {}
             MeterQuestion::List(asked) => found.list = list::page(asked, runs, &self.memory, work)?,
         }
         Ok(found)
