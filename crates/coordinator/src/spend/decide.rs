@@ -84,9 +84,9 @@ impl State {
         }
     }
 
-    /// How many meters of the turn's ids are stored or voided. A later read never finds fewer.
-    pub(super) fn known(&self) -> usize {
-        self.counting.len()
+    /// How many meters of the spends' ids are stored or voided. A later read never finds fewer.
+    pub(super) fn known(&self, spends: &[&Spend]) -> usize {
+        spends.iter().flat_map(|spend| self.counting(spend)).count()
     }
 
     /// The spend's meters that its id has, each with the version that counts.

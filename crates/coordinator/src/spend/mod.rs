@@ -4,11 +4,12 @@
 //! Invariant: a tenant's spends are decided one after another, and each decision sees every spend
 //! that was admitted before it. Only this module knows about turns.
 //!
-//! Spends wait in `queues`. A `turn` takes a tenant's oldest spends, `reads` their ids and totals,
-//! lets `decide` go through them in order, and appends the admitted readings. In a cluster, turns
-//! need the `lock`, and `routing` brings spends to its holder.
+//! Spends wait in `queues`. A `turn` takes a tenant's oldest spends, lets `gather` read their ids
+//! and totals, lets `decide` go through them in order, and appends the admitted readings. In a
+//! cluster, turns need the `lock`, and `routing` brings spends to its holder.
 
 mod decide;
+mod gather;
 mod limit;
 mod lock;
 mod messages;

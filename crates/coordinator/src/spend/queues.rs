@@ -17,10 +17,10 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::decide::Decision;
+use super::gather::{Gathered, gather};
 use super::limit::Spend;
 use super::lock::{Cluster, Holder, Lock};
 use super::outbound::Outbound;
-use super::reads::TotalsRead;
 use super::turn::{self, Backend, Decided, SpendError};
 use crate::write::admission::Ticket;
 use crate::{PartitionedCoordinator, WriteError};
@@ -199,9 +199,8 @@ impl<B: Backend> Spends<B> {
 
     /// Answers at least one of the `oldest` spends, and returns the others.
     async fn take_turn(&self, tenant: &TenantName, mut oldest: Vec<Waiting<B>>) -> Vec<Waiting<B>> {
-        let (taken, reads) = turn::plan(&spends_of(&oldest));
-        let later = oldest.split_off(taken);
-        match self.decide(tenant, &mut oldest, reads).await {
+        let mut later = oldest.split_off(turn::fitting(&spends_of(&oldest)));
+        match self.decide(tenant, &mut oldest, &mut later).await {
             Ok((decisions, token)) => {
                 for (waiting, decision) in oldest.into_iter().zip(decisions) {
                     let token = token.clone();
@@ -217,13 +216,14 @@ impl<B: Backend> Spends<B> {
         later
     }
 
-    /// Returns durable decisions about `turn`, or an error for all of its spends. First answers and
-    /// removes the spends with a limit that cannot be read.
+    /// Returns durable decisions about `turn`, or an error for all of its spends. First moves the
+    /// spends that need too many reads to `later`, and answers and removes the spends with a limit
+    /// that cannot be read.
     async fn decide(
         &self,
         tenant: &TenantName,
         turn: &mut Vec<Waiting<B>>,
-        reads: Vec<TotalsRead>,
+        later: &mut Vec<Waiting<B>>,
     ) -> Result<(Vec<Decision>, Token), SpendError<B::Error>> {
         if self.has_log_ended.load(Ordering::Acquire) {
             return Err(SpendError::Write(WriteError::Closed));
@@ -233,8 +233,12 @@ impl<B: Backend> Spends<B> {
             Some(cluster) => Some(cluster.begin_turn().boxed().await?),
             None => None,
         };
-        let (state, unreadable) =
-            turn::read(&turn[0].backend, tenant, &spends_of(turn), reads).await?;
+        let Gathered {
+            taken,
+            state,
+            unreadable,
+        } = gather(&turn[0].backend, tenant, &spends_of(turn)).await?;
+        later.splice(..0, turn.drain(taken..));
         for at in (0..turn.len()).rev() {
             match unreadable.error_of(&turn[at].spend) {
                 Some(error) if turn.len() == 1 => return Err(error),

@@ -1,4 +1,4 @@
-//! Combines the totals that a turn needs into few reads. Does no I/O.
+//! Combines the totals that counters have declined into few reads of pages. Does no I/O.
 //!
 //! Invariant: each total belongs to one read. Totals that differ only in the value of one
 //! dimension, such as the daily sums of many users, are the groups of a single read.

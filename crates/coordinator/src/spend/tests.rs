@@ -101,6 +101,8 @@ struct Stored {
     failure: Option<AppendError>,
     is_inexact: bool,
     unreadable: Option<Aggregate>,
+    /// Bit `n % 64` says whether to decline the `n`-th total that is asked for.
+    declines: u64,
     reads: usize,
     /// Readings that appear after this many reads.
     late: Option<(usize, Readings)>,
@@ -173,7 +175,22 @@ impl Backend for Node {
                 .page
                 .tenants
                 .insert(tenant(), answer(&stored.readings, asked));
-        } else if let MeterQuestion::ById(_, hashes) = &question {
+        } else {
+            let (hashes, scopes) = match &question {
+                MeterQuestion::ById(_, hashes) => (hashes, &[][..]),
+                MeterQuestion::Totals(asked) => (&asked.ids, &asked.scopes[..]),
+                other => panic!("{other:?}"),
+            };
+            if stored.unreadable.is_some() && !scopes.is_empty() {
+                return Err(());
+            }
+            for scope in scopes {
+                let is_kept = stored.declines & 1 == 0;
+                stored.declines = stored.declines.rotate_right(1);
+                value
+                    .totals
+                    .push(is_kept.then(|| total(&stored.readings, scope)));
+            }
             let known = stored
                 .readings
                 .iter()
@@ -191,6 +208,10 @@ impl Backend for Node {
             missing: Vec::new(),
             voided: false,
         })
+    }
+
+    fn is_partitioned(&self) -> bool {
+        self.coordinator.parts().len() > 1
     }
 
     async fn write(&self, items: GroupedItems) -> Result<Receipt, WriteError> {
@@ -302,8 +323,9 @@ fn any_spend() -> impl Strategy<Value = Spend> {
 }
 
 #[tokio::main(flavor = "current_thread", start_paused = true)]
-async fn compare_with_the_model(rounds: Vec<Vec<Spend>>) {
-    let (node, mut model) = (Node::new(2), Readings::new());
+async fn compare_with_the_model(rounds: Vec<Vec<Spend>>, partitions: u16, declines: u64) {
+    let (node, mut model) = (Node::new(partitions), Readings::new());
+    node.store.0.lock().declines = declines;
     // Each round is sent again, so that many spends are repeats.
     for spends in rounds.iter().chain(&rounds) {
         let decided = join_all(spends.iter().map(|spend| node.decide_forwarded(spend))).await;
@@ -320,8 +342,10 @@ proptest! {
     #[test]
     fn concurrent_spends_are_decided_as_the_serial_model_does(
         rounds in vec(vec(any_spend(), 1..16), 1..5),
+        partitions in 1..3_u16,
+        declines in prop_oneof![Just(0), Just(1), Just(u64::MAX), any::<u64>()],
     ) {
-        compare_with_the_model(rounds);
+        compare_with_the_model(rounds, partitions, declines);
     }
 }
 
@@ -363,11 +387,17 @@ async fn nothing_is_decided_in_or_after_a_turn_whose_log_ended() {
 
 #[tokio::test(start_paused = true)]
 async fn the_users_of_a_turn_share_one_read_and_leave_no_queue() {
-    let node = Node::new(1);
-    let verdicts = join_all((0..20).map(|id| node.spend(id, id))).await;
-    assert_eq!(verdicts, vec![Ok(Verdict::Admitted); 20]);
-    assert_eq!(node.store.0.lock().reads, 2, "the ids and the totals");
-    assert_eq!(node.spends.tenants(), 0);
+    // Declined totals need one page, and then the ids again.
+    for (declines, reads) in [(0, 1), (u64::MAX, 3)] {
+        let node = Node::new(1);
+        node.store.0.lock().declines = declines;
+        let verdicts = join_all((0..20).map(|id| node.spend(id, id))).await;
+        assert_eq!(verdicts, vec![Ok(Verdict::Admitted); 20]);
+        assert_eq!(node.store.0.lock().reads, reads);
+        assert_eq!(node.spend(0, 0).await, Ok(Verdict::Repeat));
+        assert_eq!(node.store.0.lock().reads, 2 * reads);
+        assert_eq!(node.spends.tenants(), 0);
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -448,8 +478,9 @@ async fn a_reading_that_lands_between_the_reads_of_its_retry_counts_once() {
         )
     };
     let stored = |id| Readings::from([(spend(id).hash, spend(id).version)]);
-    for after in 0..5 {
+    for (after, declines) in (0..6).flat_map(|after| [(after, 0), (after, u64::MAX)]) {
         let node = Node::new(1);
+        node.store.0.lock().declines = declines;
         node.store.0.lock().readings = stored(1);
         node.store.0.lock().late = Some((after, stored(2)));
         let decided = join_all([1, 2, 3].map(|id| {

@@ -1,26 +1,16 @@
-//! One turn of a tenant: reads what its oldest spends need, decides them, and appends the result.
+//! One turn of a tenant: which spends it takes, what it decides, and how it can fail.
 //!
 //! Invariant: no decision rests on an inexact read, and none is reported unless the turn's append
 //! has succeeded. A refusal may depend on a spend that the same turn admitted.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
-use std::sync::Arc;
+use std::collections::{BTreeSet, HashSet};
 
-use super::decide::{Decision, State, scopes_of};
+use super::decide::{Decision, State};
 use super::limit::{Spend, scope_bytes};
-use super::reads::{self, TotalsRead};
 use crate::{Read, ReadError, Receipt, WriteError};
-use headcount_model::{
-    Decimal, GroupName, GroupedItems, MeterAnswer, MeterQuestion, Scope, TenantItems, TenantName,
-    Token,
-};
+use headcount_model::{GroupName, GroupedItems, MeterAnswer, MeterQuestion, TenantItems, Token};
 use headcount_rpc::messages::Verdict;
 
-/// The most reads of totals in a turn of several spends. Reads run one after the other, so that an
-/// expensive tenant holds only one of the permits that it shares with other tenants.
-const READS_MAX: usize = 16;
-/// How often a turn reads its totals. One attempt suffices for new ids, and two for repeats.
-const READ_ATTEMPTS_MAX: usize = 5;
 /// The most memory for the scopes of a turn of several spends. It also bounds the time of planning.
 const SCOPES_BYTES_MAX: usize = 512 << 10;
 
@@ -34,6 +24,12 @@ pub trait Backend: Send + Sync + 'static {
         &self,
         question: MeterQuestion,
     ) -> impl Future<Output = Result<Read<MeterAnswer>, Self::Error>> + Send;
+
+    /// Whether the readings are in several partitions. Knowing this saves a turn with a distinct
+    /// count one read.
+    fn is_partitioned(&self) -> bool {
+        false
+    }
 
     /// Makes readings durable. Must not return while an append may still succeed, except with
     /// [`WriteError::LogEnded`]: see [`crate::PartitionedCoordinator::write_without_timeout`].
@@ -68,31 +64,6 @@ impl<E> SpendError<E> {
     }
 }
 
-/// The totals that could not be read, each with the reason.
-pub(super) struct Unreadable<E>(BTreeMap<Arc<Scope>, SpendError<E>>);
-
-impl<E: Clone> Unreadable<E> {
-    /// Why `spend` cannot be decided, if one of its limits is among these totals.
-    pub(super) fn error_of(&self, spend: &Spend) -> Option<SpendError<E>> {
-        let mut limits = spend.limits.iter();
-        limits.find_map(|limit| self.0.get(&limit.scope).cloned())
-    }
-
-    /// Takes over the distinct counts that the turn cannot update, because it is unknown whether a
-    /// spend's value is new.
-    fn take_dependents(&mut self, state: &mut State, spends: &[&Spend]) {
-        state.totals.retain(|scope, _| {
-            let readings = spends.iter().map(|spend| spend.version.parts());
-            let mut needed = readings.filter_map(|reading| scope.occurrences(reading));
-            let Some(error) = needed.find_map(|needed| self.0.get(&needed).cloned()) else {
-                return true;
-            };
-            self.0.insert(Arc::clone(scope), error);
-            false
-        });
-    }
-}
-
 /// A decision whose reading, if it counts, is durable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -117,99 +88,6 @@ pub(super) fn fitting(spends: &[&Spend]) -> usize {
         own_bytes + count * distinct_bytes <= SCOPES_BYTES_MAX
     });
     fits.count().max(1)
-}
-
-/// How many of the oldest `spends` share a turn, and the reads of their totals.
-pub(super) fn plan(mut spends: &[&Spend]) -> (usize, Vec<TotalsRead>) {
-    spends = &spends[..fitting(spends)];
-    loop {
-        let reads = reads::plan(&scopes_of(spends));
-        if reads.len() <= READS_MAX || spends.len() == 1 {
-            return (spends.len(), reads);
-        }
-        spends = &spends[..spends.len() / 2];
-    }
-}
-
-async fn read_exactly<B: Backend>(
-    backend: &B,
-    question: MeterQuestion,
-) -> Result<MeterAnswer, SpendError<B::Error>> {
-    let Read { value, exact, .. } = backend.read(question).await.map_err(SpendError::Read)?;
-    let is_complete = value.page.end.is_none() && value.page.too_large.is_none();
-    (exact && is_complete)
-        .then_some(value)
-        .ok_or(SpendError::Inexact)
-}
-
-/// Reads totals that include the reading of every repeat, and of no other spend. A former holder's
-/// append, or a plain post, may store a spend's id between two reads.
-pub(super) async fn read<B: Backend>(
-    backend: &B,
-    tenant: &TenantName,
-    spends: &[&Spend],
-    mut reads: Vec<TotalsRead>,
-) -> Result<(State, Unreadable<B::Error>), SpendError<B::Error>> {
-    let mut known_before = 0;
-    for _ in 0..READ_ATTEMPTS_MAX {
-        let (totals, mut unreadable) = read_totals(backend, tenant, reads).await;
-        let mut state = read_ids(backend, tenant, spends).await?;
-        if state.known() == known_before {
-            state.totals = totals;
-            if !unreadable.0.is_empty() {
-                unreadable.take_dependents(&mut state, spends);
-            }
-            return Ok((state, unreadable));
-        }
-        (known_before, reads) = (state.known(), reads::plan(&scopes_of(spends)));
-    }
-    Err(SpendError::Inexact)
-}
-
-async fn read_ids<B: Backend>(
-    backend: &B,
-    tenant: &TenantName,
-    spends: &[&Spend],
-) -> Result<State, SpendError<B::Error>> {
-    let mut state = State::default();
-    let mut unread: BTreeSet<_> = spends.iter().map(|spend| spend.hash).collect();
-    // An answer omits ids when it grows too large, but never its first id.
-    while !unread.is_empty() {
-        let question = MeterQuestion::ById(tenant.clone(), std::mem::take(&mut unread));
-        let MeterAnswer { by_id, expired, .. } = read_exactly(backend, question).await?;
-        for spend in spends {
-            if let Some(expired) = expired.get(&spend.hash) {
-                state.learn_expired(spend, expired);
-            }
-            match by_id.get(&spend.hash) {
-                Some(Some(versions)) => state.learn(spend, versions),
-                Some(None) => _ = unread.insert(spend.hash),
-                None => {}
-            }
-        }
-    }
-    Ok(state)
-}
-
-async fn read_totals<B: Backend>(
-    backend: &B,
-    tenant: &TenantName,
-    reads: Vec<TotalsRead>,
-) -> (BTreeMap<Arc<Scope>, Decimal>, Unreadable<B::Error>) {
-    let (mut totals, mut unreadable) = (BTreeMap::new(), Unreadable(BTreeMap::new()));
-    for read in reads {
-        let found = match read.page(tenant) {
-            Some(asked) => read_exactly(backend, asked.into()).await,
-            None => Err(SpendError::Inexact),
-        };
-        match found {
-            Ok(found) => totals.extend(read.totals(found.page.tenants.get(tenant))),
-            Err(error) => unreadable
-                .0
-                .extend(read.into_scopes().map(|scope| (scope, error.clone()))),
-        }
-    }
-    (totals, unreadable)
 }
 
 /// Decides `spends` in order. Also returns what to append: the admitted readings, and the stored

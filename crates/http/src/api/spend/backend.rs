@@ -33,9 +33,14 @@ impl Backend for KeyBackend {
             timeout: READ_TIMEOUT,
         };
         match question.page() {
-            Some(asked) => Ok(reads.page(asked, options).await?.read),
+            // Boxed, so that this rare path does not enlarge the future.
+            Some(asked) => Ok(Box::pin(reads.page(asked, options)).await?.read),
             None => reads.ask(question, options).await,
         }
+    }
+
+    fn is_partitioned(&self) -> bool {
+        self.app.coordinator.partitioning().count() > 1
     }
 
     async fn write(&self, items: GroupedItems) -> Result<Receipt, WriteError> {
