@@ -36,7 +36,7 @@ LINE = (
     '{"id":"' + 32 * "x" + '","tenant":"t######","time":##########,"values":{"input_tokens":###,"cost":"0.####"},'
     '"dimensions":{"model":"model-#","region":"region-#","user":"user-#####"}}\n'
 )
-# The questions that Headcount answers from cached rollups when they are repeated.
+# The questions that Headcount answers from running totals when they are repeated.
 CACHED = "sum", "odd", "user", "users", "top", "models"
 RESTARTS = 3
 # The results in units of 0.0001, by question.

@@ -1,11 +1,12 @@
 """Spends under a monthly limit, on a month of the readings of `meters.py`. No limit is reached.
 
-Invariant: a run fails unless every request succeeds, and the stored total grows by exactly the acknowledged amounts.
+Invariant: a run fails unless every request succeeds, and the stored totals grow by exactly the acknowledged amounts.
 `cargo xtask bench` runs this; the last line is the result.
 """
 
 import argparse
 import contextlib
+import gc
 import http.client
 import json
 import random
@@ -15,33 +16,38 @@ import socket
 import subprocess
 import time
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any, NamedTuple
 
 import numpy as np
 from meters import MODELS, REGIONS, USERS, bodies, columns, postgres_programs, psql
 from usage import Events, Figures, Headcount, expect, serve
 from year import MONTH, START
 
-READINGS = 500_000
 TENANTS = 1_000
 # The stored readings end, and the spends begin, an hour before the end of the month.
 NOW = START + MONTH - 3_600
 ESTIMATED_TOKENS = 800
 SETTLED_TOKENS = 500
-MAX_TOKENS = 10**12
+LIMIT_MAX = 10**12
+# After a workload, the limits of this many of its spends are checked.
+CHECKED_SPENDS = 5
 WARM_UP_SECONDS = 1
 ANSWER_TIMEOUT_SECONDS = 60
 ANSWER_MAX_BYTES = 4_096
 PEERS = Path(__file__).resolve().parents[1] / "compare/peers"
 
-POST = b"POST %b HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%b"
+POST = (
+    b"POST %b HTTP/1.1\r\nHost: localhost\r\nAuthorization: %b\r\n"
+    b"Content-Type: application/json\r\nContent-Length: %d\r\n\r\n%b"
+)
 READING = (
     b'{"id":"%032x","tenant":"t%06d","time":%d,'
     b'"dimensions":{"model":"model-%d","region":"region-%d","user":"user-%05d"},'
 )
 VALUES = b'"values":{"input_tokens":%d,"cost":"0.0125"},'
-LIMIT = b'"limits":[{"meter":"input_tokens","max":%d,"from":%d,"to":%d' % (MAX_TOKENS, START, START + MONTH)
+LIMIT = b'"limits":[{"meter":"input_tokens","max":%%d,"from":%d,"to":%d%%b}]}' % (START, START + MONTH)
 CONTENT_LENGTH = re.compile(rb"content-length: (\d+)")
 
 
@@ -51,6 +57,10 @@ class Workload:
     tenants: int = 1
     connections: int = 64
     is_per_user: bool = False
+    # Divides each user's limit further.
+    is_per_model: bool = False
+    # Limits the number of users instead of the tokens.
+    is_seats: bool = False
     is_settled: bool = False
 
 
@@ -59,16 +69,54 @@ WORKLOADS = {
     "tenants": Workload(tenants=TENANTS),
     "serial": Workload(connections=1),
     "largest": Workload(),
+    "models": Workload(is_per_user=True, is_per_model=True),
+    "seats": Workload(is_seats=True),
     "settled": Workload(is_settled=True),
     "settled_tenants": Workload(tenants=TENANTS, is_settled=True),
 }
 
 
-def month() -> Events:
+class Spend(NamedTuple):
+    tenant: int
+    user: int
+    model: int
+    tokens: int
+
+
+@dataclass
+class Acknowledged:
+    spends: list[Spend] = field(default_factory=list)
+    latencies_us: list[int] = field(default_factory=list)
+
+
+class Ledger:
+    """The readings that Headcount must have, as rows with the fields of `Spend`."""
+
+    def __init__(self, events: Events) -> None:
+        _, tenant, _, tokens, _, model, _, user = columns(events)
+        self.rows = np.column_stack([tenant, user, model, tokens])
+
+    def add(self, spends: list[Spend]) -> None:
+        self.rows = np.vstack([self.rows, spends])
+
+    def tokens(self) -> int:
+        return int(self.rows[:, -1].sum())
+
+    def limit_total(self, workload: Workload, spend: Spend) -> int:
+        tenant, user, model, tokens = self.rows.T
+        matches = tenant == spend.tenant
+        if workload.is_per_user:
+            matches &= user == spend.user
+        if workload.is_per_model:
+            matches &= model == spend.model
+        return len(np.unique(user[matches])) if workload.is_seats else int(tokens[matches].sum())
+
+
+def month(readings: int) -> Events:
     """A third of the readings belong to the first tenant, and the others share the rest evenly."""
-    places = np.arange(READINGS, dtype=np.int64)
-    others = np.random.default_rng(1).integers(1, TENANTS, size=READINGS)
-    return Events(places, np.where(places % 3 == 0, 0, others), START + places * (NOW - START) // READINGS)
+    places = np.arange(readings, dtype=np.int64)
+    others = np.random.default_rng(1).integers(1, TENANTS, size=readings)
+    return Events(places, np.where(places % 3 == 0, 0, others), START + places * (NOW - START) // readings)
 
 
 def figures(rate: float, latencies_us: list[int]) -> Figures:
@@ -76,20 +124,33 @@ def figures(rate: float, latencies_us: list[int]) -> Figures:
     return {"spends_per_s": rate, "p50_us": p50, "p99_us": p99, "max_us": longest}
 
 
-def requests(workload: Workload, seconds: int, latencies_us: list[int]) -> Iterator[bytes]:
+def limits(workload: Workload, spend: Spend, maximum: int) -> bytes:
+    """The end of a spend's body."""
+    fields = b',"measure":"distinct","of":"user"' if workload.is_seats else b""
+    if workload.is_per_user:
+        model = b',"model:model-%d"' % spend.model if workload.is_per_model else b""
+        fields += b',"where":["user:user-%05d"%b]' % (spend.user, model)
+    return LIMIT % (maximum, fields)
+
+
+def requests(service: Headcount, workload: Workload, seconds: int, acknowledged: Acknowledged) -> Iterator[bytes]:
     """The requests of one connection. The caller takes the next request when the previous one is answered."""
-    estimate, settlement = VALUES % ESTIMATED_TOKENS + LIMIT, VALUES % SETTLED_TOKENS + b'"revision":1}'
+    estimate, settlement = VALUES % ESTIMATED_TOKENS, VALUES % SETTLED_TOKENS + b'"revision":1}'
+    tokens = SETTLED_TOKENS if workload.is_settled else ESTIMATED_TOKENS
+    authorization = service.headers["Authorization"].encode()
     began = time.perf_counter()
     while (sent := time.perf_counter()) < began + seconds:
         bits = random.getrandbits(128)
-        tenant, user, kind = bits % workload.tenants, (bits >> 64) % USERS, bits >> 100
-        reading = READING % (bits, tenant, NOW + sent - began, kind % MODELS, kind % REGIONS, user)
-        body = reading + estimate + (b',"where":["user:user-%05d"]}]}' % user if workload.is_per_user else b"}]}")
-        yield POST % (b"/spend", len(body), body)
-        latencies_us.append(int(1e6 * (time.perf_counter() - sent)))
+        kind = bits >> 100
+        spend = Spend(bits % workload.tenants, (bits >> 64) % USERS, kind % MODELS, tokens)
+        reading = READING % (bits, spend.tenant, NOW + sent - began, spend.model, kind % REGIONS, spend.user)
+        body = reading + estimate + limits(workload, spend, LIMIT_MAX)
+        yield POST % (b"/spend", authorization, len(body), body)
+        acknowledged.latencies_us.append(int(1e6 * (time.perf_counter() - sent)))
+        acknowledged.spends.append(spend)
         if workload.is_settled:
             body = reading + settlement
-            yield POST % (b"/readings", len(body), body)
+            yield POST % (b"/readings", authorization, len(body), body)
 
 
 def receive_success(connection: socket.socket) -> None:
@@ -103,15 +164,15 @@ def receive_success(connection: socket.socket) -> None:
         raise SystemExit(f"a request failed: {answer.decode() or 'the connection was closed'}")
 
 
-def drive(port: int, workload: Workload, seconds: int) -> list[int]:
-    """Returns each spend's latency in µs. Uses bare sockets, because an HTTP library would take the server's CPU."""
-    latencies_us: list[int] = []
+def drive(service: Headcount, workload: Workload, seconds: int) -> Acknowledged:
+    """Uses bare sockets, because an HTTP library would take the server's CPU."""
+    acknowledged = Acknowledged()
     with contextlib.ExitStack() as stack, select.epoll() as poll:
         active = {}
         for _ in range(workload.connections):
-            connection = stack.enter_context(socket.create_connection(("127.0.0.1", port)))
+            connection = stack.enter_context(socket.create_connection(("127.0.0.1", service.port)))
             poll.register(connection, select.EPOLLIN)
-            active[connection.fileno()] = connection, requests(workload, seconds, latencies_us)
+            active[connection.fileno()] = connection, requests(service, workload, seconds, acknowledged)
         for connection, pending in active.values():
             connection.sendall(next(pending))
         while active:
@@ -125,7 +186,17 @@ def drive(port: int, workload: Workload, seconds: int) -> list[int]:
                 else:
                     poll.unregister(descriptor)
                     del active[descriptor]
-    return latencies_us
+    return acknowledged
+
+
+def ask(service: Headcount, path: str, body: bytes | None = None) -> tuple[int, Any]:
+    """Returns the status and the JSON of any answer."""
+    headers = service.headers | {"Content-Type": "application/json"}
+    connection = http.client.HTTPConnection("127.0.0.1", service.port, timeout=ANSWER_TIMEOUT_SECONDS)
+    with contextlib.closing(connection):
+        connection.request("POST" if body else "GET", path, body, headers)
+        response = connection.getresponse()
+        return response.status, json.load(response)
 
 
 def stored_tokens(service: Headcount) -> int:
@@ -133,45 +204,86 @@ def stored_tokens(service: Headcount) -> int:
     path = f"/meters/input_tokens?from={START}&to={START + MONTH}&limit={TENANTS}&consistency=strong"
     deadline = time.monotonic() + ANSWER_TIMEOUT_SECONDS
     while True:
-        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", service.port)) as connection:
-            connection.request("GET", path)
-            response = connection.getresponse()
-            page = json.load(response)
+        status, page = ask(service, path)
         if page.get("exact"):
             return sum(int(tenant["total"]) for tenant in page["tenants"])
-        if response.status not in (200, 503) or time.monotonic() > deadline:
-            raise SystemExit(f"no exact total: {response.status} {page.get('detail', '')}")
+        if status not in (200, 503) or time.monotonic() > deadline:
+            raise SystemExit(f"no exact total: {status} {page.get('detail', '')}")
         time.sleep(1)
 
 
-def measure_headcount(service: Headcount, workload: Workload, seconds: int) -> Figures:
-    before = stored_tokens(service)
-    warm_up = drive(service.port, workload, WARM_UP_SECONDS)
+def check_limit(service: Headcount, ledger: Ledger, workload: Workload, spend: Spend) -> None:
+    """With the expected total as its maximum, a spend must be refused, and must report that total."""
+    total = ledger.limit_total(workload, spend)
+    # Only a new user needs a seat.
+    user = USERS if workload.is_seats else spend.user
+    reading = READING % (random.getrandbits(128), spend.tenant, NOW, spend.model, 0, user)
+    status, answer = ask(service, "/spend", reading + VALUES % 1 + limits(workload, spend, total))
+    expect(f"the status of {answer}", status, 402)
+    expect("the limit's total", int(answer["limits"][0]["total"]), total)
+
+
+def measure_headcount(service: Headcount, ledger: Ledger, workload: Workload, seconds: int) -> Figures:
+    warm_up = drive(service, workload, WARM_UP_SECONDS)
     began, cpu_began = time.perf_counter(), time.process_time()
-    latencies_us = drive(service.port, workload, seconds)
-    took, cpu, count = time.perf_counter() - began, time.process_time() - cpu_began, len(latencies_us)
-    tokens = SETTLED_TOKENS if workload.is_settled else ESTIMATED_TOKENS
-    expect("the stored tokens", stored_tokens(service), before + tokens * (len(warm_up) + count))
-    return figures(count / took, latencies_us) | {"generator_cpu_us": 1e6 * cpu / count}
+    measured = drive(service, workload, seconds)
+    took, cpu, count = time.perf_counter() - began, time.process_time() - cpu_began, len(measured.spends)
+    ledger.add(warm_up.spends + measured.spends)
+    for spend in random.choices(measured.spends, k=CHECKED_SPENDS):
+        check_limit(service, ledger, workload, spend)
+    expect("the stored tokens", stored_tokens(service), ledger.tokens())
+    return figures(count / took, measured.latencies_us) | {"generator_cpu_us": 1e6 * cpu / count}
+
+
+def add_key(program: str) -> str:
+    """Creates the key where a single node looks for keys. Returns the value of `Authorization`."""
+    Path("data").mkdir()
+    command = [program, "key", "add", "bench", "--scope=read", "--scope=write", "--scope=metrics", "--data-dir=data"]
+    return f"Bearer {subprocess.check_output(command, text=True).strip()}"
+
+
+def authorize(service: Headcount, authorization: str) -> None:
+    expect("the status without a key", ask(service, "/spend", b"{}")[0], 401)
+    service.headers["Authorization"] = authorization
+
+
+def fill(service: Headcount, readings: int) -> Ledger:
+    events = month(readings)
+    ledger = Ledger(events)
+    service.post("/readings", bodies(events))
+    expect("the stored tokens", stored_tokens(service), ledger.tokens())
+    return ledger
+
+
+def measure_all(service: Headcount, ledger: Ledger, options: argparse.Namespace) -> dict[str, Figures]:
+    # A collection over all acknowledged spends would count as the server's latency.
+    gc.disable()
+    return {name: measure_headcount(service, ledger, WORKLOADS[name], options.seconds) for name in options.workloads}
 
 
 def headcount(options: argparse.Namespace) -> dict[str, Figures]:
-    with contextlib.ExitStack() as stack:
-        service = Headcount(options.port, pid=0) if options.port else stack.enter_context(serve(options.program))
-        if not stored_tokens(service):
-            service.post("/readings", bodies(month()))
-        if not options.port:
-            service.settle()
-        return {name: measure_headcount(service, WORKLOADS[name], options.seconds) for name in options.workloads}
+    if options.port:
+        service = Headcount(options.port, pid=0)
+        # A service without keys ignores the header.
+        service.headers["Authorization"] = "Bearer none"
+        return measure_all(service, fill(service, options.readings), options)
+    authorization = add_key(options.program)
+    with serve(options.program) as service:
+        authorize(service, authorization)
+        ledger = fill(service, options.readings)
+        service.settle()
+        return measure_all(service, ledger, options)
 
 
 def pgbench(workload: Workload, seconds: int) -> tuple[float, list[int]]:
     """Returns the rate, without the time to connect, and each spend's latency in µs."""
-    variables = {"tenants": workload.tenants, "users": USERS, "per_user": int(workload.is_per_user)}
-    variables |= {"now": NOW, "tokens": ESTIMATED_TOKENS, "max": MAX_TOKENS, "models": MODELS, "regions": REGIONS}
+    variables = {"tenants": workload.tenants, "users": USERS, "models": MODELS, "regions": REGIONS}
+    variables |= {"per_user": int(workload.is_per_user), "per_model": int(workload.is_per_model)}
+    variables |= {"now": NOW, "tokens": ESTIMATED_TOKENS, "max": LIMIT_MAX}
+    script = PEERS / ("seat.sql" if workload.is_seats else "spend.sql")
     command = [str(postgres_programs() / "pgbench"), f"--host={Path.cwd()}", "--username=postgres", "--no-vacuum"]
     command += ["--protocol=prepared", f"--client={workload.connections}", f"--time={seconds}", "--log"]
-    command += [f"--file={PEERS / 'spend.sql'}", *(f"--define={name}={it}" for name, it in variables.items())]
+    command += [f"--file={script}", *(f"--define={name}={it}" for name, it in variables.items())]
     report = subprocess.check_output([*command, "postgres"], text=True)
     (log,) = Path().glob("pgbench_log.*")
     latencies_us = [int(line.split()[2]) for line in log.read_text().splitlines()]
@@ -181,8 +293,13 @@ def pgbench(workload: Workload, seconds: int) -> tuple[float, list[int]]:
 
 def measure_postgres(run: Callable[[str], str], workload: Workload, seconds: int) -> Figures:
     def totals() -> list[int]:
-        return [int(run(f"select sum(input_tokens) from {table}")) for table in ("readings", "balances")]
+        limited = f"balances where (user_id >= 0) = {workload.is_per_user} and (model >= 0) = {workload.is_per_model}"
+        sources = ["readings"] if workload.is_seats else ["readings", limited]
+        return [int(run(f"select sum(input_tokens) from {source}")) for source in sources]
 
+    if workload.is_seats:
+        # The other workloads add users without giving them seats.
+        run(f"\\set max {LIMIT_MAX}\n{(PEERS / 'seat-schema.sql').read_text()}")
     # Removes the dead rows of the previous workload.
     run("vacuum analyze")
     before = totals()
@@ -190,6 +307,9 @@ def measure_postgres(run: Callable[[str], str], workload: Workload, seconds: int
     rate, latencies_us = pgbench(workload, seconds)
     spent = ESTIMATED_TOKENS * (len(warm_up) + len(latencies_us))
     expect("the stored tokens", totals(), [total + spent for total in before])
+    if workload.is_seats:
+        users = int(run("select count(distinct user_id) from readings where tenant = 0"))
+        expect("the used seats", int(run("select used from seat_counts where tenant = 0")), users)
     return figures(rate, latencies_us)
 
 
@@ -198,8 +318,9 @@ def postgres(options: argparse.Namespace) -> dict[str, Figures]:
     if any(WORKLOADS[name].is_settled for name in options.workloads):
         raise SystemExit("settlements are measured only on Headcount")
     with psql() as run:
-        np.savetxt("readings.csv", np.column_stack(columns(month())), fmt="%d", delimiter=",")
-        run(f"\\set users {USERS}\n{(PEERS / 'spend-schema.sql').read_text()}")
+        np.savetxt("readings.csv", np.column_stack(columns(month(options.readings))), fmt="%d", delimiter=",")
+        variables = f"\\set tenants {TENANTS}\n\\set users {USERS}\n\\set models {MODELS}\n"
+        run(variables + (PEERS / "spend-schema.sql").read_text())
         return {name: measure_postgres(run, WORKLOADS[name], options.seconds) for name in options.workloads}
 
 
@@ -208,8 +329,10 @@ def main() -> None:
     parser = argparse.ArgumentParser(description="Runs in an empty directory.")
     parser.add_argument("contender", choices=contenders)
     parser.add_argument("--program", default="headcount")
-    parser.add_argument("--port", type=int, help="of a running Headcount on 127.0.0.1, which is filled if it is empty")
-    parser.add_argument("--workloads", nargs="*", choices=WORKLOADS, default=["users", "tenants", "serial", "largest"])
+    parser.add_argument("--port", type=int, help="of an empty Headcount without keys on 127.0.0.1")
+    compared = [name for name, workload in WORKLOADS.items() if not workload.is_settled]
+    parser.add_argument("--workloads", nargs="*", choices=WORKLOADS, default=compared)
+    parser.add_argument("--readings", type=int, default=500_000, help="that are stored before the first spend")
     parser.add_argument("--seconds", type=int, default=3, help="of each workload")
     options = parser.parse_args()
     print(json.dumps(contenders[options.contender](options)))

@@ -133,13 +133,14 @@ class Headcount:
 
     def __init__(self, port: int, pid: int) -> None:
         self.port, self.proc = port, Path(f"/proc/{pid}")
+        self.headers = {"Content-Type": "application/x-ndjson"}
 
     def send(self, method: str, path: str, bodies: list[bytes]) -> bytes:
         """Sends each body over one connection, and returns the last answer."""
         answer = b""
         with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.port)) as connection:
             for body in bodies:
-                connection.request(method, path, body, {"Content-Type": "application/x-ndjson"})
+                connection.request(method, path, body, self.headers)
                 response = connection.getresponse()
                 answer = response.read()
                 expect(answer[:300].decode(), response.status, 200)

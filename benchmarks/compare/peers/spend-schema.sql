@@ -5,11 +5,16 @@ CREATE TABLE readings (
 \copy readings FROM 'readings.csv' CSV
 ALTER TABLE readings ADD PRIMARY KEY (tenant, id);
 
--- An account is a user, or -1 for the whole tenant. The free space keeps an update within its page.
-CREATE TABLE balances (tenant int, account int, input_tokens bigint, PRIMARY KEY (tenant, account))
+-- A user or model of -1 stands for all. The free space keeps an update within its page.
+CREATE TABLE balances (tenant int, model int, user_id int, input_tokens bigint, PRIMARY KEY (tenant, model, user_id))
     WITH (fillfactor = 50);
-INSERT INTO balances SELECT tenant, -1, sum(input_tokens) FROM readings GROUP BY tenant;
 INSERT INTO balances
-    SELECT 0, account, coalesce(sum(input_tokens), 0)
-    FROM generate_series(0, :users - 1) AS account LEFT JOIN readings ON tenant = 0 AND user_id = account
-    GROUP BY account;
+    SELECT tenant, -1, -1, coalesce(sum(input_tokens), 0)
+    FROM generate_series(0, :tenants - 1) AS tenant LEFT JOIN readings USING (tenant)
+    GROUP BY tenant;
+INSERT INTO balances
+    SELECT 0, coalesce(model, -1), user_id, coalesce(sum(input_tokens), 0)
+    FROM generate_series(0, :users - 1) AS user_id CROSS JOIN generate_series(0, :models - 1) AS model
+        LEFT JOIN (SELECT * FROM readings WHERE tenant = 0) AS largest USING (user_id, model)
+    GROUP BY GROUPING SETS ((user_id), (user_id, model))
+    ORDER BY 2, 3;

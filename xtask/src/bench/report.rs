@@ -73,7 +73,7 @@ fn grouped(value: f64) -> String {
 }
 
 /// Each column's heading and its candidate fields. A cell shows the first field that a result has.
-const COLUMNS: [(&str, &[&str]); 85] = [
+const COLUMNS: [(&str, &[&str]); 89] = [
     ("items/s", &["items_per_s"]),
     ("first tenth", &["part_items_per_s/0"]),
     ("last tenth", &["part_items_per_s/9"]),
@@ -128,6 +128,10 @@ const COLUMNS: [(&str, &[&str]); 85] = [
     ("their p99 µs", &["tenants/p99_us"]),
     ("spends/s, 50,000 users", &["users/spends_per_s"]),
     ("their p99 µs", &["users/p99_us"]),
+    ("spends/s, users and models", &["models/spends_per_s"]),
+    ("their p99 µs", &["models/p99_us"]),
+    ("spends/s, seats", &["seats/spends_per_s"]),
+    ("their p99 µs", &["seats/p99_us"]),
     ("spends/s, one connection", &["serial/spends_per_s"]),
     ("their p99 µs", &["serial/p99_us"]),
     ("settled spends/s", &["settled/spends_per_s"]),
