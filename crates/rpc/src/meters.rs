@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::{Answer, Query, SCAN_TIME_MAX, Share};
-use headcount_model::{MeterAnswer, MeterQuestion, Scope, TotalsOf};
+use headcount_model::{Aggregate, MeterAnswer, MeterQuestion, Scope, TotalsOf};
 
 /// Requests a page of a meter or of a list, the meters of a tenant, or the versions of an id.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -83,6 +83,24 @@ impl MeterQuery {
             (0, 5)
         } else {
             (0, 4)
+        }
+    }
+
+    /// Whether the answer normally needs no scan: a look-up of ids, or plain totals of one tenant.
+    /// The first read of a running total does scan.
+    #[must_use]
+    pub fn is_quick(&self) -> bool {
+        match &self.question {
+            MeterQuestion::Versions(..) | MeterQuestion::ById(..) | MeterQuestion::Totals(_) => {
+                true
+            }
+            MeterQuestion::Page(asked) | MeterQuestion::PageBetween(asked) => {
+                matches!(asked.aggregate, Aggregate::Sum | Aggregate::Count)
+                    && asked.by.is_empty()
+                    && asked.filter.is_empty()
+                    && self.question.tenant().is_some()
+            }
+            MeterQuestion::Names(_) | MeterQuestion::NamesIn(_) | MeterQuestion::List(_) => false,
         }
     }
 

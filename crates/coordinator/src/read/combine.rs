@@ -120,6 +120,11 @@ pub trait Combine: Query {
         false
     }
 
+    /// Whether a query that may scan is normally answered at once.
+    fn is_quick(&self) -> bool {
+        false
+    }
+
     /// Combines the answers of several counters.
     fn combine(&self, selection: &Selection<Self::Value>) -> Self::Output;
 
@@ -180,6 +185,10 @@ impl Combine for MeterQuery {
 
     fn is_large(&self) -> bool {
         self.question.is_large()
+    }
+
+    fn is_quick(&self) -> bool {
+        MeterQuery::is_quick(self)
     }
 
     /// Picks the answer with the most ids, not the highest sum: a correction may lower a sum.

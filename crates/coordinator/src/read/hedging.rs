@@ -57,7 +57,7 @@ pub(crate) struct PreferredCounter(Mutex<Option<String>>);
 impl PreferredCounter {
     /// The counter to query first, normally the preferred counter. Halted counters come last,
     /// because they fall behind for the rest of their incarnation.
-    fn first_of<'a>(&self, members: &'a MemberSet) -> Option<&'a Member> {
+    pub(super) fn first_of<'a>(&self, members: &'a MemberSet) -> Option<&'a Member> {
         let preferred = self.0.lock();
         let is_this = |member: &Member| Some(&member.name) == preferred.as_ref();
         let members = members.iter();

@@ -1,9 +1,14 @@
 //! Scans: reads that may keep a counter busy for seconds.
 //!
-//! Invariant: unless something fails, only one counter scans. Hedging by latency would run a scan
-//! on all counters. Instead, a cheap probe finds a counter that covers the requirement, and the
-//! others are queried only if that counter fails or stops answering.
+//! Invariant: unless a counter fails or falls behind, only one counter scans. Hedging by latency
+//! would run a scan on all counters. Instead, a cheap probe finds a counter that covers the
+//! requirement, and the others are queried only if that counter fails or stops answering.
+//!
+//! The probe only selects a counter: an answer is exact by its own coverage. So a query that is
+//! normally quick is sent at once, and the probe follows only if the answer is late.
 
+use std::future::pending;
+use std::ptr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,17 +37,53 @@ impl Reader {
         floor: Option<&Floor>,
         deadline: Instant,
     ) -> Result<Selection<Q::Value>, ReadError> {
-        let empty_query = CountsQuery(Arc::new([]));
-        let probe =
-            |member| self.ask::<CountsQuery>(member, &empty_query, requirement, floor, deadline);
-        // As a side effect, the probe makes a covering counter the preferred counter.
-        self.hedged_query(members, HEDGE_DELAY, deadline, probe)
-            .await?;
-        let left = deadline.saturating_duration_since(Instant::now());
-        let requirement = &ReadRequirement {
-            wait: requirement.wait.min(left),
-            ..requirement.clone()
+        let probe = async || {
+            let (nothing, requirement) = (CountsQuery(Arc::new([])), until(deadline, requirement));
+            let ask = |member| self.ask(member, &nothing, &requirement, floor, deadline);
+            // As a side effect, the probe makes a covering counter the preferred counter.
+            Box::pin(self.hedged_query(members, HEDGE_DELAY, deadline, ask)).await
         };
+        let gather = || self.ask_preferred(members, query, requirement, floor, deadline);
+        let gathered = if query.is_quick() {
+            let preferred = || self.preferred.first_of(members);
+            let first = preferred();
+            let elsewhere = async {
+                sleep(HEDGE_DELAY).await;
+                probe().await?;
+                if preferred().map(ptr::from_ref) == first.map(ptr::from_ref) {
+                    pending::<()>().await;
+                }
+                Box::pin(gather()).await
+            };
+            let gathered = tokio::select! {
+                biased;
+                gathered = gather() => gathered,
+                gathered = elsewhere => gathered,
+            };
+            if matches!(gathered, Err(ReadError::TooManyWaiting)) {
+                // A busy counter does not say whether its waiting reads or its scans are too many.
+                probe().await?;
+            }
+            gathered
+        } else {
+            probe().await?;
+            gather().await
+        };
+        gathered.map_err(|error| match error {
+            ReadError::TooManyWaiting => ReadError::TooManyScans,
+            other => other,
+        })
+    }
+
+    /// Queries the preferred counter, and the others only if it fails or covers too little.
+    async fn ask_preferred<Q: Combine + ReplicaQuery>(
+        &self,
+        members: &MemberSet,
+        query: &Q,
+        requirement: &ReadRequirement,
+        floor: Option<&Floor>,
+        deadline: Instant,
+    ) -> Result<Selection<Q::Value>, ReadError> {
         // A large answer is requested from one counter at a time, until a request succeeds.
         let is_answered = &Mutex::new(false);
         let ask = |member| async move {
@@ -54,6 +95,7 @@ impl Reader {
             if turn.as_deref() == Some(&true) {
                 return Err(QueryError::Busy);
             }
+            let requirement = &until(deadline, requirement);
             let answer = tokio::select! {
                 biased;
                 answer = self.ask(member, query, requirement, floor, deadline) => answer,
@@ -64,12 +106,18 @@ impl Reader {
             }
             answer
         };
+        let left = deadline.saturating_duration_since(Instant::now());
         let (delay, deadline) = (left + Q::WORK_TIME_MAX, deadline + Q::WORK_TIME_MAX);
-        let gathered = self.hedged_query(members, delay, deadline, ask).await;
-        gathered.map_err(|error| match error {
-            ReadError::TooManyWaiting => ReadError::TooManyScans,
-            other => other,
-        })
+        self.hedged_query(members, delay, deadline, ask).await
+    }
+}
+
+/// `requirement` for a query that is sent now, and must not wait beyond `deadline`.
+fn until(deadline: Instant, requirement: &ReadRequirement) -> ReadRequirement {
+    let left = deadline.saturating_duration_since(Instant::now());
+    ReadRequirement {
+        wait: requirement.wait.min(left),
+        ..requirement.clone()
     }
 }
 

@@ -173,6 +173,12 @@ impl World {
         self.counters.iter().map(take).collect()
     }
 
+    /// How often each counter was queried for its coverage alone since the last call.
+    fn probed(&self) -> Vec<u64> {
+        let take = |counter: &Scripted| std::mem::take(&mut counter.0.lock().probed);
+        self.counters.iter().map(take).collect()
+    }
+
     /// Polls every counter, as a round of maintenance does.
     async fn poll_counters(&self, timeout: Duration) {
         self.coordinator.inner.reader.poll_counters(timeout).await;

@@ -5,7 +5,8 @@
 use super::scripted::SCAN_TIME;
 use super::*;
 use headcount_model::{
-    Aggregate, CheckedTenant, GroupName, Measure, MeterPageQuery, Period, Quarter, Version,
+    Aggregate, CheckedTenant, GroupName, Measure, MeterPageQuery, MeterQuestion, Period, Quarter,
+    Version,
 };
 use headcount_rpc::{MeterQuery, Scanned, UsageQuery};
 
@@ -64,6 +65,73 @@ async fn without_a_counter_that_covers_the_read_the_fullest_answer_is_not_exact(
         .iter()
         .for_each(|counter| counter.set(Mode::Gone));
     assert_eq!(total(&world).await, Err(ReadError::NoCounter));
+}
+
+/// Looks up one id, and returns how many readings the answering counter has.
+pub(super) async fn look_up(all: PartitionedCoordinator) -> Result<(u64, bool), ReadError> {
+    let query = MeterQuery {
+        question: MeterQuestion::ById(tenant(), [ItemHash::of_id("1")].into()),
+        key: None,
+    };
+    let options = ReadOptions {
+        consistency: Consistency::Session,
+        after: None,
+        also_after: Vec::new(),
+        timeout: Duration::from_secs(1),
+    };
+    let read = all.read(&query, &options).await?;
+    Ok((read.value.ids, read.exact))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_quick_query_is_probed_for_only_when_it_is_late_and_scans_once() {
+    let world = World::new(3);
+    world.start().await;
+    world.post(1).await;
+    world.probed();
+    for (meter_time, probes) in [(Duration::ZERO, 0), (SCAN_TIME, 1)] {
+        world.counters[0].0.lock().meter_time = meter_time;
+        assert_eq!(
+            look_up(world.coordinator.clone().into()).await,
+            Ok((1, true))
+        );
+        assert_eq!(world.asked(), [1, 0, 0]);
+        assert_eq!(world.probed(), [probes, 0, 0]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_quick_query_soon_leaves_a_counter_that_is_behind_or_silent() {
+    for mode in [Mode::Answers, Mode::Silent] {
+        let world = World::new(3);
+        world.start().await;
+        world.counters[0].set(mode);
+        world.reach(&[2]);
+        world.post(1).await;
+        assert_eq!(
+            look_up(world.coordinator.clone().into()).await,
+            Ok((1, true))
+        );
+        assert_eq!(world.asked(), [1, 0, 1]);
+        assert!(world.began.elapsed() < Duration::from_millis(100));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_quick_query_that_no_counter_covers_waits_once() {
+    for (mode, expected) in [
+        (Mode::Answers, Ok((0, false))),
+        (Mode::Busy, Err(ReadError::TooManyWaiting)),
+        (Mode::Silent, Err(ReadError::NoCounter)),
+    ] {
+        let world = World::new(2);
+        world.start().await;
+        world.reach(&[]);
+        world.post(1).await;
+        world.counters.iter().for_each(|counter| counter.set(mode));
+        assert_eq!(look_up(world.coordinator.clone().into()).await, expected);
+        assert!(world.began.elapsed() < Duration::from_millis(1_500));
+    }
 }
 
 #[tokio::test(start_paused = true)]

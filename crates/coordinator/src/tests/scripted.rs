@@ -52,6 +52,10 @@ pub(super) struct Inside {
     pub problem: Option<String>,
     /// How often it was queried for the count of a tenant.
     pub asked: u64,
+    /// How often it was queried for its coverage alone.
+    pub probed: u64,
+    /// How long it takes for a query about readings.
+    pub meter_time: Duration,
     /// How many epochs the last query required, and how many its answer named.
     pub carried: (usize, usize),
     /// Whether the epochs that did not change in this incarnation are cold.
@@ -115,6 +119,8 @@ impl Scripted {
             mode: Mode::Answers,
             problem: None,
             asked: 0,
+            probed: 0,
+            meter_time: Duration::ZERO,
             carried: (0, 0),
             cools: false,
             pages: 0,
@@ -201,6 +207,7 @@ impl Answers<CountsQuery> for Scripted {
         async move {
             let deadline = Instant::now() + requirement.wait;
             self.0.lock().asked += u64::from(!tenants.is_empty());
+            self.0.lock().probed += u64::from(tenants.is_empty());
             loop {
                 {
                     let mut inside = self.0.lock();
@@ -324,7 +331,14 @@ impl Answers<MeterQuery> for Scripted {
             }
             let one = CountsQuery([super::tenant()].into());
             let Answer { coverage, value } = self.read(&one, asked).await?;
-            let horizon = self.0.lock().horizon;
+            let Inside {
+                horizon,
+                meter_time,
+                ..
+            } = *self.0.lock();
+            if !meter_time.is_zero() {
+                tokio::time::sleep(meter_time).await;
+            }
             if query.question.begins_before(horizon) {
                 return Err(QueryError::Expired(horizon));
             }
