@@ -3,6 +3,8 @@
 //! Invariant: an amount is parsed from its source text, not through a float. Unless the URL names
 //! fields, an unknown field is an error: it may be a typo for a field that should have counted.
 
+pub(crate) mod embedded;
+
 use std::borrow::Cow;
 
 use serde::de::MapAccess;
