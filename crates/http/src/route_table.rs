@@ -25,6 +25,7 @@ pub(crate) enum Fast {
     Items,
     Events,
     Readings,
+    Spend,
     Count,
 }
 

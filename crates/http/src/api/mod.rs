@@ -52,7 +52,7 @@ pub(crate) fn public_routes() -> RouteTable<Arc<App>> {
         .described(read, routes!(usage::get_all_usage))
         .described(read, routes!(cohorts::get_cohorts))
         .fast(write, Fast::Readings, routes!(readings::post_readings))
-        .described(write, spend::route())
+        .fast(write, Fast::Spend, spend::route())
         .described(read, routes!(reading_lookup::get_reading))
         .described(read, routes!(reading_lookup::get_readings_by_id))
         .described(read, routes!(reading_list::get_readings))

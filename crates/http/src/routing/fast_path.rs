@@ -1,4 +1,4 @@
-//! Answers plain requests for posts and counts without the router.
+//! Answers plain requests for posts, spends and counts without the router.
 //!
 //! Invariant: a response does not depend on the path that its request took. A request is declined
 //! before anything is counted or changed, so that the router can take it.
@@ -18,6 +18,7 @@ use super::routes::{Routes, audited};
 use crate::api::ids::{counts, events, items};
 use crate::api::metering::readings;
 use crate::api::post::{Post, Posted};
+use crate::api::spend::{SPEND_ROUTE, SpendRequest};
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
@@ -35,6 +36,7 @@ pub(crate) struct FastPath {
     items: Series,
     events: Series,
     readings: Series,
+    spends: Series,
     counts: Series,
 }
 
@@ -64,6 +66,7 @@ impl FastPath {
             items: series(items::ITEMS_ROUTE, "POST"),
             events: series(events::EVENTS_ROUTE, "POST"),
             readings: series(readings::READINGS_ROUTE, "POST"),
+            spends: series(SPEND_ROUTE, "POST"),
             counts: series(counts::COUNT_ROUTE, "GET"),
         })
     }
@@ -115,6 +118,7 @@ impl PlainHandler for FastPath {
             Fast::Items => (&self.items, Some(Posted::Items)),
             Fast::Events => (&self.events, Some(Posted::Events)),
             Fast::Readings => (&self.readings, Some(Posted::Readings)),
+            Fast::Spend => (&self.spends, None),
             Fast::Count => (&self.counts, None),
         };
         let info = |audited| RequestInfo {
@@ -134,12 +138,18 @@ impl PlainHandler for FastPath {
         let audited = audited(&grant, route.needed, caller, method, || {
             request.target.clone()
         });
-        let started = Instant::now();
+        let (app, grant, query, started) = (&self.app, &grant, request.query(), Instant::now());
         let answer = if let Some(posted) = posted {
-            let (mut post, query) = (Post::new(&self.app, &grant, posted), request.query());
-            post.answer_buffered(query, headers, body).await
+            let mut post = Post::new(app, grant, posted);
+            let answer = post.answer_buffered(query, headers, body).await;
+            answer.map_err(IntoResponse::into_response)
+        } else if fast == Fast::Spend {
+            let spend = SpendRequest { app, grant };
+            let answer = spend.answer_buffered(query, headers, body).await;
+            answer.map_err(IntoResponse::into_response)
         } else {
-            self.count(caller, &grant, tenant, request.query()).await
+            let answer = self.count(caller, grant, tenant, query).await;
+            answer.map_err(IntoResponse::into_response)
         };
         let response = match answer {
             Ok(json) if audited.is_none() && !caller.ends() => {
@@ -147,7 +157,7 @@ impl PlainHandler for FastPath {
                 return Answer::Json(json);
             }
             Ok(json) => whole(json).map(Either::Left),
-            Err(problem) => problem.into_response().map(Either::Right),
+            Err(response) => response.map(Either::Right),
         };
         series.note(response.status(), started.elapsed());
         self.finish(response, info(audited), caller).await

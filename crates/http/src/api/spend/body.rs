@@ -3,28 +3,23 @@
 //! Invariant: the reading is parsed as for `POST /readings`, and a limit as the query of a meter.
 //! The reading counts in each of its limits, so a mistyped name cannot disable a limit.
 
-use axum::body::Body;
-use axum::http::HeaderMap;
-use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
+
+use jiff::tz::TimeZone;
+use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use crate::api::clock;
-use crate::api::ids::usage::schedule_from;
 use crate::api::metering::reading_list::BEGINNING;
-use crate::api::post::validity::Validity;
 use crate::app::App;
-use crate::body::media;
 use crate::body::memory_budget::SMALL_BYTES;
-use crate::error::{Problem, to_json};
+use crate::error::Problem;
 use crate::request::grant::Grant;
 use crate::request::meter_query;
 use crate::request::params::QueryParams;
-use headcount_calendar::Resolution;
+use headcount_calendar::{Asked, Resolution, Schedule};
 use headcount_coordinator::spend::{Limit, LimitMeasure, Scope, Spend};
-use headcount_model::{Decimal, Version};
-use headcount_parse::{
-    Dated, Findings, Format, ItemError, Layout, Mapping, ParseError, ReadingRules, parse_readings,
-};
+use headcount_model::{BYTE_ORDER_MARK, Decimal, VersionParts};
+use headcount_parse::{EmbeddedReading, Findings, ItemError, ParseError, ValidReading};
 use headcount_runtime::clock::now_ms;
 
 /// The most limits of a spend.
@@ -32,8 +27,8 @@ pub(super) const LIMITS_MAX: usize = 4;
 /// The end of a period without `to`.
 const OPEN_END: &str = "9999-01-01";
 
-/// The fields of a spend. Serializing them gives the reading alone.
-#[derive(Deserialize, Serialize)]
+/// The fields of a spend.
+#[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Fields<'b> {
     #[serde(borrow)]
@@ -42,7 +37,6 @@ struct Fields<'b> {
     time: &'b RawValue,
     values: &'b RawValue,
     dimensions: Option<&'b RawValue>,
-    #[serde(skip_serializing)]
     limits: Vec<&'b RawValue>,
 }
 
@@ -78,18 +72,43 @@ fn invalid(pointer: &str, detail: impl Into<String>) -> Problem {
 }
 
 /// Reads the fields of an object. Serde alone would also take them from an array, by position.
-fn object<'b, T: Deserialize<'b>>(what: &str, raw: &'b RawValue) -> Result<T, String> {
-    if !raw.get().starts_with('{') {
+fn object<'b, T: Deserialize<'b>>(what: &str, json: &'b str) -> Result<T, String> {
+    if !json.starts_with('{') {
         return Err(format!("{what} must be one JSON object"));
     }
-    serde_json::from_str(raw.get()).map_err(|error| format!("in {what}: {error}"))
+    serde_json::from_str(json).map_err(|error| format!("in {what}: {error}"))
 }
 
 /// The content of a string, or else the JSON text, so that a number keeps all its digits.
-fn text(raw: &RawValue) -> String {
-    let string = Some(raw.get()).filter(|json| json.starts_with('"'));
-    let content = string.and_then(|json| serde_json::from_str(json).ok());
-    content.unwrap_or_else(|| raw.get().to_owned())
+fn text(raw: &RawValue) -> Cow<'_, str> {
+    let json = raw.get();
+    match json
+        .strip_prefix('"')
+        .and_then(|rest| rest.strip_suffix('"'))
+    {
+        None => json.into(),
+        Some(content) if !content.contains('\\') => content.into(),
+        Some(_) => serde_json::from_str(json).map_or(json.into(), Cow::Owned),
+    }
+}
+
+/// The start and the end of a period, in Unix milliseconds.
+fn bounds_ms(from: &str, to: &str, zone: Option<&TimeZone>) -> Result<[u64; 2], Problem> {
+    // A schedule uses the present time only as the default of `to`.
+    let (utc, now) = (TimeZone::UTC, 0);
+    let period = Asked {
+        from,
+        to: Some(to),
+        step: None,
+        zone: zone.unwrap_or(&utc),
+    };
+    let schedule = match zone {
+        Some(_) => Schedule::new_at(Resolution::Millisecond, period, now),
+        None => Schedule::following_from_at(Resolution::Millisecond, period, now),
+    };
+    let schedule = schedule.map_err(|error| Problem::invalid_parameter(format!("{error}.")))?;
+    let bounds = schedule.boundaries_ms();
+    Ok([bounds[0], bounds[1]])
 }
 
 fn scope_of(limit: LimitFields<'_>) -> Result<Scope, Problem> {
@@ -103,34 +122,41 @@ fn scope_of(limit: LimitFields<'_>) -> Result<Scope, Problem> {
             ));
         }
     };
-    let from = limit.from.map_or_else(|| BEGINNING.to_owned(), text);
-    let to = limit.to.map_or_else(|| OPEN_END.to_owned(), text);
+    let from = limit.from.map_or(BEGINNING.into(), text);
+    let to = limit.to.map_or(OPEN_END.into(), text);
     let filters = limit
         .filter
         .into_iter()
         .flatten()
         .map(|text| ("where", text));
-    let params: QueryParams = filters
-        .chain([("to", to)])
-        .chain(limit.tz.map(|tz| ("tz", tz)))
-        .collect();
-    let bounds = schedule_from(&from, Resolution::Millisecond, &params)?.boundaries_ms();
+    let params: QueryParams = filters.chain(limit.tz.map(|tz| ("tz", tz))).collect();
+    let bounds = bounds_ms(&from, &to, params.zone()?.as_ref())?;
     let filter = meter_query::filter(&params)?;
-    Ok(Scope::new(
-        limit.meter,
-        measure,
-        [bounds[0], bounds[1]],
-        filter,
-    ))
+    Ok(Scope::new(limit.meter, measure, bounds, filter))
 }
 
-fn limit_of(raw: &RawValue, reading: &Version) -> Result<Limit, String> {
-    let fields: LimitFields<'_> = object("a limit", raw)?;
+fn limit_of(raw: &RawValue, reading: VersionParts<'_>) -> Result<Limit, String> {
+    let fields: LimitFields<'_> = object("a limit", raw.get())?;
     let max = Decimal::sum(&text(fields.max)).map_err(|error| format!("max {error}"))?;
     let scope = scope_of(fields).map_err(|problem| problem.kind_and_detail().1)?;
-    let checked = scope.check(reading.parts());
+    let checked = scope.check(reading);
     checked.map_err(|why| format!("the reading must count in each of its limits, but {why}"))?;
     Ok(Limit::new(scope, max))
+}
+
+/// Splits a body into its fields.
+fn split(body: &[u8]) -> Result<Fields<'_>, Problem> {
+    if let Ok(json) = str::from_utf8(body)
+        && let Ok(fields) = object("a spend", json)
+    {
+        return Ok(fields);
+    }
+    // Serde stops at a wrong field, but malformed JSON after that field takes precedence.
+    let raw: &RawValue = serde_json::from_slice(body).map_err(|error| ParseError::Malformed {
+        line: None,
+        detail: format!("The body is not valid JSON: {error}"),
+    })?;
+    object("a spend", raw.get()).map_err(|detail| invalid("", detail))
 }
 
 fn fields_of(body: &[u8]) -> Result<Fields<'_>, Problem> {
@@ -139,12 +165,10 @@ fn fields_of(body: &[u8]) -> Result<Fields<'_>, Problem> {
             "A spend may have at most {SMALL_BYTES} bytes. Send one reading, with fewer filters."
         )));
     }
-    let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
-    let raw = serde_json::from_slice(body).map_err(|error| ParseError::Malformed {
-        line: None,
-        detail: format!("The body is not valid JSON: {error}"),
-    })?;
-    let fields: Fields<'_> = object("a spend", raw).map_err(|detail| invalid("", detail))?;
+    let fields = split(
+        body.strip_prefix(BYTE_ORDER_MARK.as_bytes())
+            .unwrap_or(body),
+    )?;
     if matches!(text(fields.time).trim(), "null" | "") {
         Err(invalid(
             "/time",
@@ -160,47 +184,38 @@ fn fields_of(body: &[u8]) -> Result<Fields<'_>, Problem> {
     }
 }
 
-/// Receives a spend of a tenant that `grant` may access.
-pub(super) async fn receive(
+/// Parses a spend of a tenant that `grant` may access.
+pub(super) fn parse(
     app: &App,
     grant: &Grant,
-    headers: &HeaderMap,
-    body: Body,
+    body: &[u8],
     findings: &mut Findings,
 ) -> Result<Spend, Problem> {
-    if let (_, Some(_)) = media::of(headers)? {
-        return Err(Problem::unsupported_media_type(
-            "Send a spend without Content-Encoding.",
-        ));
-    }
-    clock::check()?;
-    let (body, mut permit) = app.bodies.receive(grant.client(), body).await?;
-    let fields = fields_of(&body)?;
-    let (reading, layout, mapping) = (to_json(&fields), &Layout::default(), &Mapping::default());
-    let items = Validity::now(app, grant, false).apply(&mut permit, findings, |rules| {
-        let usual = ReadingRules {
-            layout,
-            mapping,
-            now_ms: now_ms(),
-        };
-        Ok(parse_readings(
-            usual,
-            Dated::Events(Format::Json),
-            &reading,
-            1,
-            rules,
-        )?)
-    })?;
-    let group = items.tenants.first().map(|group| &group.tenant);
-    let Some((tenant, (version, Some(id)))) =
-        group.and_then(|name| Some((name.tenant(), name.reading()?)))
-    else {
-        return Err(invalid("", "a spend must have a reading"));
+    let fields = fields_of(body)?;
+    let reading = EmbeddedReading {
+        tenant: fields.tenant,
+        id: fields.id,
+        time: fields.time,
+        values: fields.values,
+        dimensions: fields.dimensions,
     };
+    let ValidReading {
+        tenant,
+        id,
+        version,
+        ..
+    } = reading.validate(now_ms(), None, findings)?;
+    // Only a key that may access the tenant learns that the tenant is erased.
     let tenant = grant.tenant(tenant.as_str())?;
+    if let Some(erased) = app.coordinator.erased()
+        && erased.contains(tenant.as_str())
+    {
+        reading.validate(now_ms(), Some(&erased), findings)?;
+    }
+    let parts = version.parts();
     let limits = fields.limits.iter().enumerate().map(|(at, raw)| {
-        limit_of(raw, &version).map_err(|detail| invalid(&format!("/limits/{at}"), detail))
+        limit_of(raw, parts).map_err(|detail| invalid(&format!("/limits/{at}"), detail))
     });
     let limits = limits.collect::<Result<_, _>>()?;
-    Ok(Spend::new(tenant, id.to_owned(), version, limits).keeping_id(app.keeps_reading_ids))
+    Ok(Spend::new(tenant, id, version, limits).keeping_id(app.keeps_reading_ids))
 }

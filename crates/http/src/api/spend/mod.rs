@@ -5,7 +5,9 @@
 mod backend;
 mod body;
 pub(crate) mod forward;
+mod outcomes;
 mod problems;
+mod response;
 mod schema;
 
 use std::sync::Arc;
@@ -13,52 +15,35 @@ use std::time::Instant;
 
 use axum::body::Body;
 use axum::extract::State;
-use axum::http::{HeaderMap, StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::http::HeaderMap;
+use bytes::Bytes;
 use utoipa_axum::router::UtoipaMethodRouter;
 use utoipa_axum::routes;
 
+use self::outcomes::Outcomes;
 use self::problems::{erased, undecided};
+use self::response::Failure;
 use self::schema::{LimitExceeded, SpendBody, Spent};
+use super::clock;
 use super::ids::items::PostProblems;
 use super::ids::usage::key_name;
 use super::openapi_types::{ExpiredPeriod, HeldParam, KeyProblems};
 use crate::app::{App, KeyBackend};
-use crate::error::{PROBLEM_JSON, Problem, to_json};
+use crate::body::media;
+use crate::error::{PROBLEM_JSON, Problem};
 use crate::request::grant::{Grant, unauthorized};
 use crate::request::held_tokens::HeldTokens;
 use crate::request::params::QueryParams;
-use crate::response::json;
-use headcount_coordinator::spend::{Decided, Spend, Verdict};
+use crate::response::{Whole, whole};
+use headcount_coordinator::spend::Spend;
 use headcount_parse::Findings;
-use headcount_telemetry as telemetry;
 
-// The values of the label `outcome`.
-const ADMITTED: &str = "admitted";
-const REPEAT: &str = "repeat";
-const REFUSED: &str = "refused";
-const ID_USED: &str = "id_used";
-const EXPIRED: &str = "expired";
-const FAILED: &str = "failed";
+pub(crate) const SPEND_ROUTE: &str = "/spend";
 
 /// The route. Also makes its metric appear with 0.
 pub(super) fn route() -> UtoipaMethodRouter<Arc<App>> {
-    for outcome in [ADMITTED, REPEAT, REFUSED, ID_USED, EXPIRED, FAILED] {
-        metrics::counter!(telemetry::SPENDS, "outcome" => outcome).increment(0);
-    }
+    Outcomes::register();
     routes!(post_spend)
-}
-
-/// The label of a spend in the metric.
-fn outcome(decided: &Result<Decided, Problem>) -> &'static str {
-    match decided.as_ref().map(|decided| decided.decision.verdict) {
-        Ok(Verdict::Admitted) => ADMITTED,
-        Ok(Verdict::Repeat) => REPEAT,
-        Ok(Verdict::Refused) => REFUSED,
-        Ok(Verdict::IdUsed) => ID_USED,
-        Err(problem) if problem.expired_before().is_some() => EXPIRED,
-        Err(_) => FAILED,
-    }
 }
 
 /// Stores a reading only if it fits its limits.
@@ -72,7 +57,7 @@ fn outcome(decided: &Result<Decided, Problem>) -> &'static str {
 /// id if no attempt gets 200.
 #[utoipa::path(
     post,
-    path = "/spend",
+    path = SPEND_ROUTE,
     tag = "meters",
     params(HeldParam),
     request_body(content = SpendBody, description = "One reading with its limits, uncompressed."),
@@ -101,68 +86,95 @@ async fn post_spend(
     query: QueryParams,
     headers: HeaderMap,
     body: Body,
-) -> Result<Response, Problem> {
-    query.none()?;
-    if !grant.may_read() {
-        return Err(Problem::forbidden(
-            "A spend reveals totals, so its key needs the scope read as well as write.",
-        ));
-    }
-    let mut findings = Findings::default();
-    let spend = body::receive(&app, &grant, &headers, body, &mut findings).await;
-    let spend = spend.inspect_err(|problem| app.flagged.refused(&grant, problem, &findings))?;
-    // The key may have been revoked while the body arrived.
-    if !grant.is_valid(&app.keys) {
-        return Err(unauthorized());
-    }
-    grant.take_items(1)?;
-    let (began, tenant) = (Instant::now(), spend.tenant().clone());
-    let backend = KeyBackend {
-        app: Arc::clone(&app),
-        grant: grant.clone(),
+) -> Result<Whole, Failure> {
+    let request = SpendRequest {
+        app: &app,
+        grant: &grant,
     };
-    let forward =
-        |holder, spend: &Spend| forward::send(&app, holder, spend.to_message(key_name(&grant)));
-    let decided = app.spends.route(&app.coordinator, backend, spend, forward);
-    let mut decided = decided.await.map_err(undecided);
-    if app.is_erased(tenant.as_str()).await {
-        decided = Err(erased());
-    }
-    metrics::counter!(telemetry::SPENDS, "outcome" => outcome(&decided)).increment(1);
-    metrics::histogram!(telemetry::SPEND_SECONDS).record(began.elapsed());
-    Ok(respond(decided?, HeldTokens::of(&headers)))
+    request.check_head(&query, &headers)?;
+    let spend = {
+        let received = app.bodies.receive(grant.client(), body).await;
+        let (body, _permit) = received.map_err(|problem| request.flag(problem))?;
+        request.parse(&body)?
+    };
+    request.decide(spend, &headers).await.map(whole)
 }
 
-fn respond(
-    Decided {
-        decision, token, ..
-    }: Decided,
-    earlier: HeldTokens,
-) -> Response {
-    let limits = decision.limits.into_iter().map(Into::into).collect();
-    match decision.verdict {
-        Verdict::Admitted | Verdict::Repeat => json(&Spent {
-            repeat: decision.verdict == Verdict::Repeat,
-            limits,
-            after: earlier.merged_with(&token),
-            token,
-        })
-        .into_response(),
-        Verdict::Refused => {
-            let problem = Problem::limit_exceeded(
-                "The reading was not stored. `limits` shows which limit it would exceed.",
-            );
-            let (status, body) = (
-                StatusCode::PAYMENT_REQUIRED,
-                to_json(&LimitExceeded { problem, limits }),
-            );
-            (status, [(header::CONTENT_TYPE, PROBLEM_JSON)], body).into_response()
+/// The steps of a spend, which the router and the fast path share.
+#[derive(Clone, Copy)]
+pub(crate) struct SpendRequest<'a> {
+    pub(crate) app: &'a Arc<App>,
+    pub(crate) grant: &'a Grant,
+}
+
+impl SpendRequest<'_> {
+    /// Handles a spend on the fast path, and returns the JSON response.
+    pub(crate) async fn answer_buffered(
+        self,
+        query: &str,
+        headers: &HeaderMap,
+        body: &[u8],
+    ) -> Result<Bytes, Failure> {
+        self.check_head(&QueryParams::parse(query)?, headers)?;
+        let spend = {
+            let reserved = self.app.bodies.reserve(self.grant.client(), body.len());
+            let _permit = reserved.map_err(|problem| self.flag(problem))?;
+            self.parse(body)?
+        };
+        self.decide(spend, headers).await
+    }
+
+    fn check_head(self, query: &QueryParams, headers: &HeaderMap) -> Result<(), Problem> {
+        query.none()?;
+        if !self.grant.may_read() {
+            return Err(Problem::forbidden(
+                "A spend reveals totals, so its key needs the scope read as well as write.",
+            ));
         }
-        Verdict::IdUsed => Problem::id_used(
-            "Nothing was stored: the id is voided, or has another or an expired reading in one of \
-             these meters. Use a new id for a new spend, and POST /readings with revision 2 to \
-             settle a spend.",
-        )
-        .into_response(),
+        let checked = media::of(headers).and_then(|(_, packing)| match packing {
+            Some(_) => Err(Problem::unsupported_media_type(
+                "Send a spend without Content-Encoding.",
+            )),
+            None => clock::check(),
+        });
+        checked.map_err(|problem| self.flag(problem))
+    }
+
+    /// Records for `GET /flagged` why a body was not parsed.
+    fn flag(self, problem: Problem) -> Problem {
+        let findings = Findings::default();
+        self.app.flagged.refused(self.grant, &problem, &findings);
+        problem
+    }
+
+    /// Parses the body, and records its errors for `GET /flagged`.
+    fn parse(self, body: &[u8]) -> Result<Spend, Problem> {
+        let Self { app, grant } = self;
+        let mut findings = Findings::default();
+        body::parse(app, grant, body, &mut findings)
+            .inspect_err(|problem| app.flagged.refused(grant, problem, &findings))
+    }
+
+    async fn decide(self, spend: Spend, headers: &HeaderMap) -> Result<Bytes, Failure> {
+        let Self { app, grant } = self;
+        // The key may have been revoked while the body arrived.
+        if !grant.is_valid(&app.keys) {
+            return Err(unauthorized().into());
+        }
+        grant.take_items(1)?;
+        let (began, tenant) = (Instant::now(), spend.tenant().clone());
+        let backend = KeyBackend {
+            app: Arc::clone(app),
+            grant: grant.clone(),
+        };
+        let forward =
+            |holder, spend: &Spend| forward::send(app, holder, spend.to_message(key_name(grant)));
+        let decided = app.spends.route(&app.coordinator, backend, spend, forward);
+        let mut decided = decided.await.map_err(undecided);
+        if app.is_erased(tenant.as_str()).await {
+            decided = Err(erased());
+        }
+        outcomes::record(&decided, began.elapsed());
+        response::render(decided?, HeldTokens::of(headers))
     }
 }

@@ -42,7 +42,7 @@ pub(super) struct LimitExceeded {
 
 /// A limit just after the decision.
 #[derive(Serialize, ToSchema)]
-pub(super) struct LimitState {
+pub(crate) struct LimitState {
     /// The total, as a decimal number.
     #[schema(value_type = String, example = "800")]
     total: Decimal,

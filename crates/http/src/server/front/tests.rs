@@ -17,6 +17,8 @@ use crate::server::serve_connection::Serving;
 
 const IDLE: Duration = Duration::from_secs(60);
 const ITEM: &str = r#"{"id":"5","tenant":"a/b"}"#;
+const SPEND: &str = r#"{"tenant":"a","id":1,"time":"2025-05-14T09:00:00Z","values":{"n":2},
+    "limits":[{"meter":"n","max":3}]}"#;
 
 /// Requests without a body, for the fast path, for the router only, and for no route.
 const REQUESTS: [(&str, &str); 28] = [
@@ -142,7 +144,7 @@ async fn a_response_does_not_tell_which_path_its_request_took() {
         ("", &long),
     ];
     let mut requests = Vec::from(REQUESTS.map(|(method, path)| without_body(method, path)));
-    for route in ["/items", "/events", "/readings"] {
+    for route in ["/items", "/events", "/readings", "/spend"] {
         for query in ["", "?partial=true", "?x=1", "?partial=%"] {
             let path = format!("{route}{query}");
             requests.extend(posts.map(|(header, body)| post(&path, header, body)));
@@ -156,10 +158,41 @@ async fn a_response_does_not_tell_which_path_its_request_took() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_spend_has_the_same_outcome_on_both_paths() {
+    let edited = |old, new| post("/spend", "", &SPEND.replacen(old, new, 1));
+    let first = post("/spend", "", SPEND);
+    for (second, status) in [
+        (first.clone(), 200),
+        (edited("{", "\u{feff} \n{"), 200),
+        (edited(":3", r#":"\u0033","from":"2025\u002d05-01""#), 200),
+        (edited(":3", r#":3,"to":"2025-05-14T10:00:00""#), 200),
+        (
+            edited(":3", r#":3,"to":"2025-05-14T10:00:00","tz":"Asia/Tokyo""#),
+            422,
+        ),
+        (edited(":1", ":2"), 402),
+        (edited(":2", ":1"), 409),
+        (edited(":2", ":true"), 422),
+        (edited(r#"{"meter":"n","max":3}"#, r#"["n",3]"#), 422),
+        (edited("{", r#"{"revision":1,"#), 422),
+        (edited("{", r#"{"revision":1,,"#), 400),
+        (edited("]}", "]}{}"), 400),
+        (edited(" ", &" ".repeat(BODY_BYTES_MAX)), 413),
+        (post("/spend?dry_run=true", "", SPEND), 400),
+        (post("/spend", "Content-Type: image/png\r\n", SPEND), 415),
+        (post("/spend", "Content-Encoding: gzip\r\n", SPEND), 415),
+    ] {
+        let parts = [&first, &second].map(|request| (Duration::ZERO, request.as_str()));
+        assert_eq!(statuses(&parts).await, [200, status], "{second}");
+    }
+}
+
 #[tokio::test]
-async fn the_front_answers_posts_and_counts_and_leaves_the_rest_whole() {
+async fn the_front_answers_posts_spends_and_counts_and_leaves_the_rest_whole() {
     let fast_path = FastPath::of(&routes().await).expect("a coordinator");
     let mut fast = Vec::from(["/items", "/events", "/readings"].map(|path| post(path, "", ITEM)));
+    fast.push(post("/spend", "", SPEND));
     fast.push(without_body("GET", "/items/a%2Fb/count"));
     for other in [
         post("/voids", "", ITEM),

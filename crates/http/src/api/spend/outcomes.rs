@@ -1,0 +1,58 @@
+//! Counts and times spends by their outcome.
+//!
+//! Invariant: each series is looked up by its labels once, not for every spend.
+
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use metrics::{Counter, Histogram};
+
+use crate::error::Problem;
+use headcount_coordinator::spend::{Decided, Verdict};
+use headcount_telemetry as telemetry;
+
+/// A counter for each value of the label `outcome`.
+pub(super) struct Outcomes {
+    admitted: Counter,
+    repeat: Counter,
+    refused: Counter,
+    id_used: Counter,
+    expired: Counter,
+    failed: Counter,
+}
+
+impl Outcomes {
+    /// Looks up the counters, which makes them appear with 0.
+    pub(super) fn register() -> Self {
+        let counter = |outcome: &'static str| {
+            let counter = metrics::counter!(telemetry::SPENDS, "outcome" => outcome);
+            counter.increment(0);
+            counter
+        };
+        Self {
+            admitted: counter("admitted"),
+            repeat: counter("repeat"),
+            refused: counter("refused"),
+            id_used: counter("id_used"),
+            expired: counter("expired"),
+            failed: counter("failed"),
+        }
+    }
+}
+
+/// Records a valid spend and its duration.
+pub(super) fn record(decided: &Result<Decided, Problem>, took: Duration) {
+    static OUTCOMES: LazyLock<Outcomes> = LazyLock::new(Outcomes::register);
+    static SECONDS: LazyLock<Histogram> =
+        LazyLock::new(|| metrics::histogram!(telemetry::SPEND_SECONDS));
+    let counter = match decided.as_ref().map(|decided| decided.decision.verdict) {
+        Ok(Verdict::Admitted) => &OUTCOMES.admitted,
+        Ok(Verdict::Repeat) => &OUTCOMES.repeat,
+        Ok(Verdict::Refused) => &OUTCOMES.refused,
+        Ok(Verdict::IdUsed) => &OUTCOMES.id_used,
+        Err(problem) if problem.expired_before().is_some() => &OUTCOMES.expired,
+        Err(_) => &OUTCOMES.failed,
+    };
+    counter.increment(1);
+    SECONDS.record(took);
+}

@@ -1,0 +1,61 @@
+//! Turns the decision on a spend into its response.
+//!
+//! Invariant: only a reading that counts gets status 200.
+
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+
+use super::schema::{LimitExceeded, LimitState, Spent};
+use crate::error::{PROBLEM_JSON, Problem, to_json};
+use crate::request::held_tokens::HeldTokens;
+use headcount_coordinator::spend::{Decided, Verdict};
+
+/// A response to a spend with a status other than 200.
+pub(crate) enum Failure {
+    /// The state of each limit of a refused spend.
+    Exceeded(Vec<LimitState>),
+    Problem(Problem),
+}
+
+impl From<Problem> for Failure {
+    fn from(problem: Problem) -> Self {
+        Self::Problem(problem)
+    }
+}
+
+impl IntoResponse for Failure {
+    fn into_response(self) -> Response {
+        match self {
+            Self::Exceeded(limits) => {
+                let problem = Problem::limit_exceeded(
+                    "The reading was not stored. `limits` shows which limit it would exceed.",
+                );
+                let body = to_json(&LimitExceeded { problem, limits });
+                let headers = [(header::CONTENT_TYPE, PROBLEM_JSON)];
+                (StatusCode::PAYMENT_REQUIRED, headers, body).into_response()
+            }
+            Self::Problem(problem) => problem.into_response(),
+        }
+    }
+}
+
+/// Returns the JSON for a spend whose reading counts.
+pub(super) fn render(decided: Decided, earlier: HeldTokens) -> Result<Bytes, Failure> {
+    let (decision, token) = (decided.decision, decided.token);
+    let limits = decision.limits.into_iter().map(Into::into).collect();
+    match decision.verdict {
+        Verdict::Admitted | Verdict::Repeat => Ok(to_json(&Spent {
+            repeat: decision.verdict == Verdict::Repeat,
+            limits,
+            after: earlier.merged_with(&token),
+            token,
+        })),
+        Verdict::Refused => Err(Failure::Exceeded(limits)),
+        Verdict::IdUsed => Err(Failure::Problem(Problem::id_used(
+            "Nothing was stored: the id is voided, or has another or an expired reading in one of \
+             these meters. Use a new id for a new spend, and POST /readings with revision 2 to \
+             settle a spend.",
+        ))),
+    }
+}
