@@ -3,7 +3,8 @@
 //! Invariant: an answer is exact only if every relevant partition's answer is exact, and it has no
 //! data of a tenant that is known to be erased, which would be a partial count.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
@@ -13,8 +14,8 @@ use tokio::time::Instant;
 use super::PartitionedCoordinator;
 use crate::{Combine, Consistency, Read, ReadError, ReadOptions};
 use headcount_model::{
-    DISTINCT_PAIRS_MAX, Decimal, Growth, MeterAnswer, MeterQuestion, Partition, Partitioning,
-    TenantGrowth, TenantName,
+    DISTINCT_PAIRS_MAX, Decimal, Growth, ItemHash, MeterAnswer, MeterQuestion, Partition,
+    Partitioning, TenantGrowth, TenantName, TotalsOf,
 };
 use headcount_rpc::{
     ContainsQuery, CountsQuery, ListQuery, MeterQuery, ReplicaQuery, Scanned, UsageQuery,
@@ -28,6 +29,11 @@ pub trait Divide: Combine {
     /// Whether the answer depends on the items of `partition`.
     fn concerns(&self, _: Partitioning, _partition: Partition) -> bool {
         true
+    }
+
+    /// The query without the ids of other partitions; `None` to send the query as it is.
+    fn narrowed(&self, _: Partitioning, _partition: Partition) -> Option<Self> {
+        None
     }
 
     /// Combines the answers of the relevant partitions.
@@ -118,20 +124,55 @@ impl Divide for UsageQuery {
     }
 }
 
+/// Those of a tenant's `ids` that belong to `partition`.
+fn ids_in(
+    (partitioning, partition): (Partitioning, Partition),
+    tenant: &TenantName,
+    ids: &BTreeSet<ItemHash>,
+) -> BTreeSet<ItemHash> {
+    let partitioning = partitioning.of_tenant(tenant.as_str());
+    let own = ids.iter().filter(|id| partitioning.of(id) == partition);
+    own.copied().collect()
+}
+
 impl Divide for MeterQuery {
     fn concerns(&self, partitioning: Partitioning, partition: Partition) -> bool {
         match &self.question {
             MeterQuestion::Versions(tenant, hash) => {
                 partitioning.of_tenant(tenant.as_str()).of(hash) == partition
             }
+            MeterQuestion::ById(tenant, ids) => {
+                ids.is_empty() || !ids_in((partitioning, partition), tenant, ids).is_empty()
+            }
             MeterQuestion::Page(_)
             | MeterQuestion::PageBetween(_)
             | MeterQuestion::Names(_)
             | MeterQuestion::NamesIn(_)
-            | MeterQuestion::ById(..)
             | MeterQuestion::Totals(_)
             | MeterQuestion::List(_) => true,
         }
+    }
+
+    fn narrowed(&self, partitioning: Partitioning, partition: Partition) -> Option<Self> {
+        let own = |tenant, ids| ids_in((partitioning, partition), tenant, ids);
+        let question = match &self.question {
+            MeterQuestion::ById(tenant, ids) => {
+                MeterQuestion::ById(tenant.clone(), own(tenant, ids))
+            }
+            MeterQuestion::Totals(asked) => {
+                let TotalsOf {
+                    tenant,
+                    scopes,
+                    ids,
+                    ..
+                } = &**asked;
+                let own = TotalsOf::new(tenant.clone(), scopes.clone(), own(tenant, ids));
+                MeterQuestion::Totals(Arc::new(own))
+            }
+            _ => return None,
+        };
+        let key = self.key.clone();
+        Some(Self { question, key })
     }
 
     fn is_sequential(&self) -> bool {
@@ -357,6 +398,8 @@ impl PartitionedCoordinator {
             also_after: tokens.collect(),
             ..*options
         };
+        let narrowed = query.narrowed(self.partitioning, partition);
+        let query = narrowed.as_ref().unwrap_or(query);
         let read = match self.part(partition).read(query, &options).await {
             Err(ReadError::NoCounter) if options.consistency != Consistency::Strong => None,
             read => Some(read?),

@@ -103,3 +103,13 @@ async fn a_count_waits_neither_for_a_slow_round_nor_for_a_leader_that_left() {
     let both = tokio::time::timeout(Duration::from_secs(10), join_all([follower, next]));
     assert_eq!(both.await, Ok(vec![(vec![2], true); 2]));
 }
+
+#[tokio::test]
+async fn an_id_is_looked_up_only_in_its_partition() {
+    let (worlds, all) = started().await;
+    let own = all.partitioning().of_tenant("t").of(&ItemHash::of_id("1"));
+    assert_eq!(super::scans::look_up(all).await, Ok((1, true)));
+    for (partition, world) in (0..).map(Partition).zip(worlds) {
+        assert_eq!(world.asked(), [u64::from(partition == own)]);
+    }
+}
