@@ -7,17 +7,18 @@
 //! Every counter holds the same state, so one answer is nearly always enough. Three queries cost
 //! three times as much: here, and in the counters, which commit at once when a query waits. The
 //! hedging delay follows "The Tail at Scale" (Dean & Barroso, 2013): it is longer than nearly all
-//! answers take.
+//! answers take. Under overload most answers are late, so hedging has a budget.
 
 use std::pin::pin;
 use std::ptr;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
 use futures_util::future::Either;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use parking_lot::Mutex;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::fanout::ANSWER_GRACE;
 use super::{ReadError, Reader, Selection};
@@ -31,6 +32,41 @@ pub(super) const HEDGE_DELAY: Duration = Duration::from_millis(20);
 
 /// The longest hedging delay of a listing.
 const LISTING_DELAY_MAX: Duration = Duration::from_secs(1);
+
+/// Of this many reads, one may hedge after the normal delay.
+const READS_PER_HEDGE: u32 = 20;
+/// How many reads in a row may do so after a time without hedging.
+const HEDGES_SAVED_MAX: u32 = 10;
+/// How many times as long as the normal delay the other reads wait.
+const OVER_BUDGET_FACTOR: u32 = 10;
+
+/// Keeps hedging from multiplying the work of counters that are late because they are overloaded.
+/// Holds the number of reads that must still pay for earlier hedges.
+#[derive(Default)]
+pub(crate) struct HedgeBudget(AtomicU32);
+
+impl HedgeBudget {
+    fn note_read(&self) {
+        // Without a debt, this writes no shared memory.
+        let _ = self
+            .0
+            .fetch_update(Relaxed, Relaxed, |debt| debt.checked_sub(1));
+    }
+
+    /// Resolves when a read that begins now may hedge. Over budget, that leaves the other counters
+    /// at least half of the time until `deadline`.
+    pub(super) async fn wait(&self, delay: Duration, deadline: Instant) {
+        let began = Instant::now();
+        sleep(delay).await;
+        let borrow = |debt| {
+            Some(debt + READS_PER_HEDGE).filter(|&debt| debt <= HEDGES_SAVED_MAX * READS_PER_HEDGE)
+        };
+        if self.0.fetch_update(Relaxed, Relaxed, borrow).is_err() {
+            let half = deadline.saturating_duration_since(began) / 2;
+            sleep_until(began + half.min(delay * OVER_BUDGET_FACTOR)).await;
+        }
+    }
+}
 
 /// The latency of the last listing. A page costs as much as dozens of counts, so a busy counter
 /// needs longer than [`HEDGE_DELAY`]. With that fixed delay, all counters would read every page
@@ -89,7 +125,8 @@ impl Reader {
     where
         F: Future<Output = Result<Answer<T>, QueryError>> + Send,
     {
-        let deadline = deadline + ANSWER_GRACE;
+        self.hedges.note_read();
+        let end = deadline + ANSWER_GRACE;
         let mut collected = CollectedAnswers {
             selection: Selection::new(self.writer.partitioning),
             error: ReadError::NoCounter,
@@ -102,17 +139,18 @@ impl Reader {
         // without a timer if it is ready at once.
         let mut first_answer = pin!(ask(first));
         let first_answered = match first_answer.as_mut().now_or_never() {
-            Some(answered) => Ok(answered),
-            None => {
-                let mut until = deadline;
-                if members.iter().nth(1).is_some() {
-                    until = until.min(Instant::now() + hedge_delay);
-                }
-                timeout_at(until, first_answer.as_mut()).await
+            None if members.iter().nth(1).is_none() => {
+                timeout_at(end, first_answer.as_mut()).await.ok()
             }
+            None => tokio::select! {
+                biased;
+                answered = first_answer.as_mut() => Some(answered),
+                () = self.hedges.wait(hedge_delay, deadline) => None,
+            },
+            answered => answered,
         };
-        let is_late = first_answered.is_err();
-        if let Ok(answered) = first_answered
+        let is_late = first_answered.is_none();
+        if let Some(answered) = first_answered
             && collected.take(answered)
         {
             self.preferred.note(first);
@@ -129,7 +167,7 @@ impl Reader {
             }
         }
 
-        while let Ok(Some((member, answered))) = timeout_at(deadline, asked.next()).await {
+        while let Ok(Some((member, answered))) = timeout_at(end, asked.next()).await {
             if collected.take(answered) {
                 tracing::debug!(counter = %member.name, "another counter was queried for a read");
                 self.preferred.note(member);

@@ -15,7 +15,7 @@ mod scan;
 
 pub use combine::{Combine, Selection};
 pub(super) use fanout::CounterReport;
-use hedging::{ListingTime, PreferredCounter};
+use hedging::{HedgeBudget, ListingTime, PreferredCounter};
 use requirement::SessionRequirement;
 
 use std::sync::Arc;
@@ -130,6 +130,7 @@ pub(crate) struct Reader {
     pub session: SessionRequirement,
     pub metrics: Metrics,
     preferred: PreferredCounter,
+    hedges: HedgeBudget,
     listing_time: ListingTime,
     /// When [`STARTUP`] is over.
     startup_ends_at: Instant,
@@ -147,6 +148,7 @@ impl Reader {
             members,
             metrics: Metrics::new(),
             preferred: PreferredCounter::default(),
+            hedges: HedgeBudget::default(),
             listing_time: ListingTime::default(),
             startup_ends_at: Instant::now() + STARTUP,
             started: Notify::new(),

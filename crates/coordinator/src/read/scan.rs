@@ -48,7 +48,7 @@ impl Reader {
             let preferred = || self.preferred.first_of(members);
             let first = preferred();
             let elsewhere = async {
-                sleep(HEDGE_DELAY).await;
+                self.hedges.wait(HEDGE_DELAY, deadline).await;
                 probe().await?;
                 if preferred().map(ptr::from_ref) == first.map(ptr::from_ref) {
                     pending::<()>().await;

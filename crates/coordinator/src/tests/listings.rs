@@ -2,6 +2,8 @@
 //!
 //! Invariant: see [`reads`](super::reads).
 
+use futures_util::future::join_all;
+
 use super::scripted::PAGE_TIME;
 use super::*;
 use headcount_model::TenantRange;
@@ -38,4 +40,16 @@ async fn a_page_that_is_as_slow_as_the_last_one_is_read_by_one_counter() {
     let began = Instant::now();
     list(&world, timeout).await;
     assert!(began.elapsed() < 4 * PAGE_TIME);
+}
+
+#[tokio::test(start_paused = true)]
+async fn few_of_many_late_reads_hedge_unless_their_counter_is_silent() {
+    for (mode, hedges) in [(Mode::Answers, 10), (Mode::Silent, 200)] {
+        let world = World::new(2);
+        world.start().await;
+        world.counters[0].set(mode);
+        join_all((0..200).map(|_| list(&world, 100 * PAGE_TIME))).await;
+        assert_eq!(world.asked(), [200, hedges]);
+        assert!(world.began.elapsed() < 6 * PAGE_TIME);
+    }
 }
