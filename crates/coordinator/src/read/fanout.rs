@@ -4,19 +4,22 @@
 //! Invariant: an answer that is marked as covering the requirement also covers the floor, in the
 //! incarnation that gave it, and has no hole below what it covers.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
+use futures_util::future::try_join_all;
+use futures_util::stream::{self, FuturesUnordered};
 use tokio::time::Instant;
 
 use super::cold_epochs::{OmittedEpochs, skip_cold_epochs_if_enough};
 use super::{ReadError, Reader};
-use crate::Fatal;
 use crate::membership::floor::Floor;
 use crate::membership::member::Member;
 use crate::membership::members::MemberSet;
+use crate::write::Barrier;
+use crate::{Fatal, WriteError};
 use headcount_model::{LossId, Partition, Requirement};
 use headcount_rpc::{
     Answer, ColdEpochs, CountsQuery, Coverage, QueryError, ReadRequirement, ReplicaQuery,
@@ -46,6 +49,15 @@ pub(crate) struct CounterReport {
     pub holds: Requirement,
     /// Id of the loss that makes the counter incomplete, if it reports one.
     pub loss: Option<LossId>,
+}
+
+/// Awaits a step of appending barriers, without which no counter can vouch.
+async fn from_log<T>(
+    deadline: Instant,
+    step: impl Future<Output = Result<T, WriteError>>,
+) -> Result<T, ReadError> {
+    let ended = tokio::time::timeout_at(deadline, step).await;
+    ended.ok().and_then(Result::ok).ok_or(ReadError::NoMajority)
 }
 
 impl Reader {
@@ -173,9 +185,7 @@ impl Reader {
         Ok(answer)
     }
 
-    /// Appends a barrier and asks every counter of `members` what it holds once it has applied the
-    /// barrier. With `above_floor`, reports may leave out what the floor has. Collects answers
-    /// until they are `enough` and a short time longer, or until the deadline.
+    /// Appends a barrier and collects the [reports behind it](Self::reports_behind).
     ///
     /// # Errors
     /// If the log did not confirm the barrier in time.
@@ -186,15 +196,36 @@ impl Reader {
         above_floor: bool,
         enough: impl Fn(&[CounterReport]) -> bool,
     ) -> Result<Vec<CounterReport>, ReadError> {
+        let barriers = self.begin_barriers(deadline).await?;
+        self.reports_behind(barriers, members, deadline, above_floor, enough)
+            .await
+    }
+
+    /// Begins to append barriers that get their ids after this call began.
+    pub(crate) async fn begin_barriers(
+        &self,
+        deadline: Instant,
+    ) -> Result<Vec<Barrier>, ReadError> {
         if !self.writer.admission.lock().log.writable {
             return Err(ReadError::NoMajority);
         }
-        let barriers = tokio::time::timeout_at(deadline, self.writer.append_barriers())
-            .await
-            .map_err(|_| ReadError::NoMajority)?
-            .map_err(|_| ReadError::NoMajority)?;
+        from_log(deadline, self.writer.begin_barriers()).await
+    }
+
+    /// Asks every counter of `members` what it holds once it has applied `barriers`. The queries
+    /// travel while the log confirms the barriers. With `above_floor`, reports may leave out what
+    /// the floor has. Collects answers until they are `enough` and a short time longer, or until
+    /// the deadline.
+    pub(super) async fn reports_behind(
+        &self,
+        barriers: Vec<Barrier>,
+        members: &MemberSet,
+        deadline: Instant,
+        above_floor: bool,
+        enough: impl Fn(&[CounterReport]) -> bool,
+    ) -> Result<Vec<CounterReport>, ReadError> {
         let requirement = ReadRequirement {
-            barriers,
+            barriers: barriers.iter().map(|barrier| barrier.id).collect(),
             wait: deadline.saturating_duration_since(Instant::now()),
             whole_position: true,
             cold: ColdEpochs::Digest,
@@ -202,6 +233,16 @@ impl Reader {
         };
         let ask = |member| self.report_of(member, &requirement, above_floor);
         let mut asked: FuturesUnordered<_> = members.iter().map(ask).collect();
+        let confirmed = try_join_all(barriers.into_iter().map(Barrier::durable));
+        let (mut confirmed, mut early) = (pin!(from_log(deadline, confirmed)), Vec::new());
+        loop {
+            tokio::select! {
+                biased;
+                confirmed = &mut confirmed => break confirmed,
+                Some(answer) = asked.next() => early.push(answer),
+            }
+        }?;
+        let mut asked = stream::iter(early).chain(asked);
         let (mut reports, mut omitted) = (Vec::new(), Vec::new());
         let mut until = deadline + ANSWER_GRACE;
         while let Ok(Some(answer)) = tokio::time::timeout_at(until, asked.next()).await {

@@ -12,9 +12,10 @@ use tokio::time::Instant;
 
 use super::{Consistency, CounterReport, ReadError, ReadOptions, Reader};
 use crate::membership::floor::Floor;
+use crate::write::Barrier;
 use crate::write::batcher::Batcher;
 use headcount_model::{Epoch, Partition, Requirement};
-use headcount_rpc::{ColdEpochs, ReadRequirement};
+use headcount_rpc::{ColdEpochs, CountsQuery, ReadRequirement};
 
 impl Reader {
     /// What a read that begins now must cover in addition to the floor.
@@ -54,16 +55,62 @@ impl Reader {
 
     /// Returns every batch that any coordinator acknowledged before the call, minus the floor if
     /// there is one.
-    ///
-    /// Appends a barrier and waits until a majority of the counters is complete and has applied it.
-    /// The result is the batches of all counters that applied the barrier, with their predecessors.
-    /// An incomplete counter may have lost acknowledged batches, so it does not count towards the
-    /// majority.
     pub(crate) async fn everything_acknowledged(
         &self,
         deadline: Instant,
     ) -> Result<Requirement, ReadError> {
+        let barriers = self.begin_barriers(deadline).await?;
         let floor = self.session.floor();
+        let reports = self
+            .majority_behind(barriers, deadline, floor.is_some())
+            .await?;
+        Ok(maybe_acknowledged(&reports, floor.as_deref()))
+    }
+
+    /// Makes later session reads cover every batch that any coordinator acknowledged before
+    /// `barriers` were begun.
+    pub(crate) async fn catch_up(
+        &self,
+        barriers: Vec<Barrier>,
+        deadline: Instant,
+    ) -> Result<(), ReadError> {
+        if let Some(floor) = self.session.floor()
+            && self.session.uncovered_for().is_none()
+        {
+            let reports = self.majority_behind(barriers, deadline, true).await?;
+            let mut held = Requirement::default();
+            for report in reports.iter().filter(|of| of.barriers && of.complete) {
+                held.union_with(&report.holds);
+            }
+            if maybe_acknowledged(&reports, Some(&floor))
+                .minus(&held)
+                .is_empty()
+            {
+                self.session.note_shown(&held.beyond(&floor.batches));
+                return Ok(());
+            }
+        }
+        // Requiring a batch that no complete counter has would make all session reads inexact. An
+        // empty strong read adds to the session only what one counter has covered.
+        let options = ReadOptions {
+            consistency: Consistency::Strong,
+            after: None,
+            also_after: Vec::new(),
+            timeout: deadline.saturating_duration_since(Instant::now()),
+        };
+        let nothing = CountsQuery(Arc::new([]));
+        Box::pin(self.read(&nothing, &options)).await.map(drop)
+    }
+
+    /// Collects reports until a majority of the counters is complete and has applied `barriers`.
+    /// An incomplete counter may have lost acknowledged batches, so it does not count towards the
+    /// majority.
+    async fn majority_behind(
+        &self,
+        barriers: Vec<Barrier>,
+        deadline: Instant,
+        above_floor: bool,
+    ) -> Result<Vec<CounterReport>, ReadError> {
         let members = self.members.member_set();
         let others = self.members.neighbours.lock().named();
         let behind_barrier = |reports: &[CounterReport]| {
@@ -75,21 +122,26 @@ impl Reader {
                 && self.members.includes_senior_replica(&vouching)
         };
         let reports = self
-            .collect_reports(&members, deadline, floor.is_some(), behind_barrier)
+            .reports_behind(barriers, &members, deadline, above_floor, behind_barrier)
             .await?;
         if !behind_barrier(&reports) {
             return Err(ReadError::NoMajority);
         }
-        let mut everything = Requirement::default();
-        for report in reports.iter().filter(|report| report.barriers) {
-            everything.union_with(&report.holds);
-        }
-        // All counters may lack a batch although one of them holds its successor.
-        let everything = everything.closed();
-        Ok(match floor {
-            Some(floor) => everything.minus(&floor.batches),
-            None => everything,
-        })
+        Ok(reports)
+    }
+}
+
+/// The batches of all counters that applied the barrier, with their predecessors, minus the floor.
+fn maybe_acknowledged(reports: &[CounterReport], floor: Option<&Floor>) -> Requirement {
+    let mut everything = Requirement::default();
+    for report in reports.iter().filter(|report| report.barriers) {
+        everything.union_with(&report.holds);
+    }
+    // All counters may lack a batch although one of them holds its successor.
+    let everything = everything.closed();
+    match floor {
+        Some(floor) => everything.minus(&floor.batches),
+        None => everything,
     }
 }
 

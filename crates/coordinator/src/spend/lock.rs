@@ -13,8 +13,7 @@ use tokio::time::Instant;
 
 use super::rounds::Rounds;
 use super::turn::SpendError;
-use crate::{Consistency, PartitionedCoordinator, ReadError, ReadOptions};
-use headcount_rpc::CountsQuery;
+use crate::{PartitionedCoordinator, ReadError};
 
 /// How long a turn's barrier may take to reach a majority of the counters.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -142,17 +141,17 @@ impl Cluster {
         }
     }
 
-    /// Makes an empty strong read, because session reads cover every earlier exact answer.
+    /// Begins the barriers of all partitions before it asks for any report, so that the queries to
+    /// a node can share one request. Each partition needs a majority of its own counters.
     async fn catch_up(&self) -> Result<(), ReadError> {
-        let nothing = CountsQuery(Arc::new([]));
-        let options = ReadOptions {
-            consistency: Consistency::Strong,
-            after: None,
-            also_after: Vec::new(),
-            timeout: BARRIER_TIMEOUT,
-        };
-        let parts = self.coordinator.parts().iter();
-        try_join_all(parts.map(|part| part.read(&nothing, &options))).await?;
+        let deadline = Instant::now() + BARRIER_TIMEOUT;
+        let parts = self.coordinator.parts();
+        let begun = parts
+            .iter()
+            .map(|part| part.inner.reader.begin_barriers(deadline));
+        let each = parts.iter().zip(try_join_all(begun).await?);
+        let reported = each.map(|(part, barriers)| part.inner.reader.catch_up(barriers, deadline));
+        try_join_all(reported).await?;
         Ok(())
     }
 }

@@ -40,12 +40,14 @@ const POSTS_MAX: usize = 100;
 #[derive(Clone, Default)]
 struct Fanout(Arc<Mutex<Reach>>);
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Reach {
     counters: Vec<Scripted>,
     refuses: bool,
     /// Whether batches other than barriers stay in flight.
     stalls: bool,
+    /// How long a delivered batch waits for its confirmation.
+    confirm_time: Duration,
 }
 
 impl Log for Fanout {
@@ -53,12 +55,15 @@ impl Log for Fanout {
         if self.0.lock().stalls && !batch.is_barrier() {
             std::future::pending::<()>().await;
         }
-        let reach = self.0.lock();
+        let reach = self.0.lock().clone();
         if reach.refuses {
             return Err(AppendError::Refused("too large".into()));
         }
         for counter in &reach.counters {
             counter.apply(&batch);
+        }
+        if !reach.confirm_time.is_zero() {
+            tokio::time::sleep(reach.confirm_time).await;
         }
         Ok(None)
     }

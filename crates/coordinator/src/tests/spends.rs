@@ -179,6 +179,52 @@ async fn one_barrier_makes_session_reads_cover_other_coordinators() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_turn_never_reuses_the_barrier_of_an_earlier_turn() {
+    let (world, node, _) = holder().await;
+    assert_eq!(node.spend(1, 1).await, Ok(Verdict::Admitted));
+    world.counters[2].apply(&foreign(1));
+    assert_eq!(node.spend(2, 2).await, Ok(Verdict::Admitted));
+    assert_eq!(world.count(Consistency::Session).await, Ok((1, true)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn counters_report_once_while_the_barrier_awaits_its_confirmation() {
+    let unconfirmed = Err(SpendError::Barrier(ReadError::NoMajority));
+    for (seconds, expected) in [(2, Ok(Verdict::Admitted)), (60, unconfirmed)] {
+        let (world, node, _) = holder().await;
+        world.log.0.lock().confirm_time = seconds * SECOND;
+        world.probed();
+        let meanwhile = sleep(SECOND).map(|()| (world.probed(), node.stored()));
+        let both = tokio::join!(node.spend(1, 1), meanwhile);
+        assert_eq!(both, (expected, (vec![1; 3], 0)));
+        assert_eq!(world.probed(), [0; 3]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_that_no_complete_counter_has_stops_turns_but_not_session_reads() {
+    let (world, node, _) = holder().await;
+    world.counters[2].apply(&foreign(2));
+    let not_covered = SpendError::Barrier(ReadError::NotCovered);
+    assert_eq!(node.spend(1, 1).await, Err(not_covered));
+    assert_eq!(world.count(Consistency::Session).await, Ok((0, true)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_turn_needs_a_majority_in_every_partition() {
+    let ((first, mut node, lock), (second, ..)) = (holder().await, holder().await);
+    let parts = vec![first.coordinator.clone(), second.coordinator.clone()];
+    let both = PartitionedCoordinator::new(parts).expect("two partitions");
+    node.spends = Arc::new(Spends::in_cluster(both, lock));
+    first.reach(&[0, 1]);
+    second.reach(&[1, 2]);
+    assert_eq!(node.spend(1, 1).await, Ok(Verdict::Admitted));
+    second.reach(&[2]);
+    let no_majority = SpendError::Barrier(ReadError::NoMajority);
+    assert_eq!(node.spend(2, 2).await, Err(no_majority));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_shutdown_finishes_the_turns_before_it_releases_the_lock() {
     let (_, node, lock) = holder().await;
     node.delay_append(3 * SECOND);

@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::WriteError;
 use crate::shutdown::Shutdown;
@@ -19,9 +19,23 @@ use headcount_runtime::supervisor::{Ended, Supervisor, Task};
 /// The sequence of a barrier, which is the only batch of its epoch.
 const ONLY: u64 = 1;
 
+/// A barrier that has its id, and may still be on its way to the log.
+pub(crate) struct Barrier {
+    pub(crate) id: BatchId,
+    is_durable: watch::Receiver<bool>,
+}
+
+impl Barrier {
+    /// Waits until the log has confirmed the barrier.
+    pub(crate) async fn durable(mut self) -> Result<BatchId, WriteError> {
+        let confirmed = self.is_durable.wait_for(|is_durable| *is_durable).await;
+        confirmed.map(|_| self.id).map_err(|_| WriteError::LogEnded)
+    }
+}
+
 /// Handle to request barriers of one partition.
 pub(crate) struct Barriers {
-    asking: mpsc::Sender<oneshot::Sender<BatchId>>,
+    asking: mpsc::Sender<oneshot::Sender<Barrier>>,
 }
 
 impl Barriers {
@@ -39,9 +53,9 @@ impl Barriers {
         let waiting_max = waiting_max.max(1);
         let (asking, mut asked) = mpsc::channel(waiting_max);
         supervisor.spawn(Task::Barriers, async move {
-            let mut waiting: Vec<oneshot::Sender<BatchId>> = Vec::new();
+            let mut waiting: Vec<oneshot::Sender<Barrier>> = Vec::new();
             while asked.recv_many(&mut waiting, waiting_max).await > 0 {
-                waiting.retain(|done| !done.is_closed());
+                waiting.retain(|named| !named.is_closed());
                 if waiting.is_empty() {
                     continue;
                 }
@@ -50,25 +64,28 @@ impl Barriers {
                     epoch: epochs.draw(),
                     sequence: ONLY,
                 };
+                let confirmed = watch::Sender::new(false);
+                for named in waiting.drain(..) {
+                    let is_durable = confirmed.subscribe();
+                    // A caller that stopped waiting needs no result.
+                    let _ = named.send(Barrier { id, is_durable });
+                }
                 if !append(&log, id, &shutdown).await {
                     return shutdown.task_exit();
                 }
-                for done in waiting.drain(..) {
-                    // A caller that stopped waiting needs no result.
-                    let _ = done.send(id);
-                }
+                confirmed.send_replace(true);
             }
             Ended::Done
         });
         Self { asking }
     }
 
-    /// Appends a barrier that gets its id after this call began, and waits until it is durable.
-    pub(crate) async fn append(&self) -> Result<BatchId, WriteError> {
-        let (done, durable) = oneshot::channel();
-        let asked = self.asking.send(done).await;
+    /// Begins to append a barrier that gets its id after this call began.
+    pub(crate) async fn begin(&self) -> Result<Barrier, WriteError> {
+        let (named, barrier) = oneshot::channel();
+        let asked = self.asking.send(named).await;
         asked.map_err(|_| WriteError::LogEnded)?;
-        durable.await.map_err(|_| WriteError::LogEnded)
+        barrier.await.map_err(|_| WriteError::LogEnded)
     }
 }
 

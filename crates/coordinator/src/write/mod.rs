@@ -17,6 +17,7 @@ use thiserror::Error;
 use crate::CoordinatorOptions;
 use crate::shutdown::Shutdown;
 use admission::{Admission, Ticket, waiting_bytes};
+pub(crate) use barriers::Barrier;
 use barriers::Barriers;
 use batcher::{Batcher, Durable, Payload};
 use headcount_log::Log;
@@ -217,9 +218,18 @@ impl Writer {
         (admission.posts, admission.bytes)
     }
 
+    /// Begins to append a barrier to every partition.
+    pub(crate) async fn begin_barriers(&self) -> Result<Vec<Barrier>, WriteError> {
+        futures_util::future::try_join_all(self.barriers.iter().map(Barriers::begin)).await
+    }
+
     /// Appends a barrier to every partition and returns their batch ids.
     pub(crate) async fn append_barriers(&self) -> Result<Vec<BatchId>, WriteError> {
-        let appended = self.barriers.iter().map(Barriers::append);
+        let appended = self
+            .begin_barriers()
+            .await?
+            .into_iter()
+            .map(Barrier::durable);
         futures_util::future::try_join_all(appended).await
     }
 
