@@ -325,20 +325,28 @@ def postgres_programs() -> Path:
     return max(Path("/usr/lib/postgresql").glob("*/bin"), key=lambda it: float(it.parent.name))
 
 
-@contextlib.contextmanager
-def psql() -> Iterator[Callable[[str], str]]:
+def postgres_user() -> str | None:
+    """The server refuses to run as root."""
+    return "postgres" if os.getuid() == 0 else None
+
+
+def psql() -> contextlib.AbstractContextManager[Callable[[str], str]]:
     """A PostgreSQL of its own, and a function that runs a statement in one session."""
-    programs = postgres_programs()
-    # The server refuses to run as root.
-    user = "postgres" if os.getuid() == 0 else None
-    if user:
+    if user := postgres_user():
         shutil.chown(".", user)
-    init = [str(programs / "initdb"), "--auth=trust", "--username=postgres", "--no-locale", "-D", "data"]
+    init = [str(postgres_programs() / "initdb"), "--auth=trust", "--username=postgres", "--no-locale", "-D", "data"]
     subprocess.run(init, user=user, check=True, stdout=subprocess.DEVNULL)
+    return postgres_session(Path.cwd())
+
+
+@contextlib.contextmanager
+def postgres_session(directory: Path) -> Iterator[Callable[[str], str]]:
+    """Starts a server whose socket and `data` are in `directory`."""
+    programs, user = postgres_programs(), postgres_user()
     settings = "shared_buffers=2GB max_wal_size=8GB maintenance_work_mem=1GB work_mem=64MB jit=off listen_addresses="
-    flags = ["-D", "data", "-k", str(Path.cwd()), *(f"--{it}" for it in settings.split())]
+    flags = ["-D", str(directory / "data"), "-k", str(directory), *(f"--{it}" for it in settings.split())]
     with subprocess.Popen([str(programs / "postgres"), *flags], user=user, stderr=subprocess.DEVNULL) as server:
-        where = ["--host", str(Path.cwd()), "--username", "postgres", "--quiet"]
+        where = ["--host", str(directory), "--username", "postgres", "--quiet"]
         while subprocess.run([str(programs / "pg_isready"), *where], check=False).returncode:
             expect("the status of the server", server.poll(), None)
         command = [str(programs / "psql"), *where, "-At", "--set", "ON_ERROR_STOP=1"]

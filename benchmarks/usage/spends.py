@@ -22,10 +22,13 @@ from typing import Any, NamedTuple
 
 import numpy as np
 from meters import MODELS, REGIONS, USERS, bodies, columns, postgres_programs, psql
+from replicated import cluster, synchronous_standby, url, wait_until
 from usage import Events, Figures, Headcount, expect, serve
 from year import MONTH, START
 
 TENANTS = 1_000
+# The contenders that can be clusters, with their numbers of partitions and coordinators.
+CLUSTERS = {"headcount": (1, 1), "forwarded": (1, 2), "four-partitions": (4, 1)}
 # The stored readings end, and the spends begin, an hour before the end of the month.
 NOW = START + MONTH - 3_600
 ESTIMATED_TOKENS = 800
@@ -261,12 +264,28 @@ def measure_all(service: Headcount, ledger: Ledger, options: argparse.Namespace)
     return {name: measure_headcount(service, ledger, WORKLOADS[name], options.seconds) for name in options.workloads}
 
 
-def headcount(options: argparse.Namespace) -> dict[str, Figures]:
-    if options.port:
-        service = Headcount(options.port, pid=0)
-        # A service without keys ignores the header.
-        service.headers["Authorization"] = "Bearer none"
-        return measure_all(service, fill(service, options.readings), options)
+def headcount_cluster(options: argparse.Namespace) -> dict[str, Figures]:
+    """The first coordinator holds the spend lock, and the last one gets the spends."""
+    authorization = add_key(options.program)
+    with cluster(options.program, options.secrets, *CLUSTERS[options.contender]) as nodes:
+        for coordinator in nodes.coordinators:
+            authorize(coordinator, authorization)
+        holder, service = nodes.coordinators[0], nodes.coordinators[-1]
+
+        def is_holder_known() -> bool:
+            return bool(ask(service, "/counters")[1].get("spend_lock", {}).get("url") == url(holder.port))
+
+        ledger = fill(holder, options.readings)
+        wait_until("the compactions have ended", nodes.is_idle)
+        # The first spend takes the lock.
+        ledger.add(drive(holder, WORKLOADS["serial"], WARM_UP_SECONDS).spends)
+        wait_until("the first coordinator holds the lock", is_holder_known)
+        measured = measure_all(service, ledger, options)
+        expect("the first coordinator still holds the lock", is_holder_known(), True)
+        return measured
+
+
+def single_node(options: argparse.Namespace) -> dict[str, Figures]:
     authorization = add_key(options.program)
     with serve(options.program) as service:
         authorize(service, authorization)
@@ -321,21 +340,30 @@ def postgres(options: argparse.Namespace) -> dict[str, Figures]:
         np.savetxt("readings.csv", np.column_stack(columns(month(options.readings))), fmt="%d", delimiter=",")
         variables = f"\\set tenants {TENANTS}\n\\set users {USERS}\n\\set models {MODELS}\n"
         run(variables + (PEERS / "spend-schema.sql").read_text())
-        return {name: measure_postgres(run, WORKLOADS[name], options.seconds) for name in options.workloads}
+        with synchronous_standby(run) if options.replicated else contextlib.nullcontext():
+            return {name: measure_postgres(run, WORKLOADS[name], options.seconds) for name in options.workloads}
 
 
 def main() -> None:
-    contenders = {"headcount": headcount, "postgres": postgres}
     parser = argparse.ArgumentParser(description="Runs in an empty directory.")
-    parser.add_argument("contender", choices=contenders)
+    parser.add_argument("contender", choices=[*CLUSTERS, "postgres"])
     parser.add_argument("--program", default="headcount")
-    parser.add_argument("--port", type=int, help="of an empty Headcount without keys on 127.0.0.1")
+    parser.add_argument("--replicated", action="store_true", help="a cluster, or PostgreSQL with a synchronous standby")
+    parser.add_argument("--secrets", type=Path, help="a directory with cluster-secret, and amqp-url of an empty broker")
     compared = [name for name, workload in WORKLOADS.items() if not workload.is_settled]
     parser.add_argument("--workloads", nargs="*", choices=WORKLOADS, default=compared)
     parser.add_argument("--readings", type=int, default=500_000, help="that are stored before the first spend")
     parser.add_argument("--seconds", type=int, default=3, help="of each workload")
     options = parser.parse_args()
-    print(json.dumps(contenders[options.contender](options)))
+    if options.contender == "postgres":
+        measure = postgres
+    elif options.replicated and options.secrets:
+        measure = headcount_cluster
+    elif options.contender == "headcount" and not options.replicated and not options.secrets:
+        measure = single_node
+    else:
+        parser.error("a cluster needs both --replicated and --secrets")
+    print(json.dumps(measure(options)))
 
 
 if __name__ == "__main__":

@@ -44,8 +44,8 @@ const READ_PAUSE: Duration = Duration::from_millis(500);
 /// fewer items, which is to its advantage.
 const FJALL_SECONDS_MAX: &str = "40";
 
-/// The file with the broker's URL, below the directory of an ephemeral [`Cluster`].
-const BROKER_URL: &str = "ephemeral/secrets/amqp-url";
+/// The secrets, with the broker's URL, below the directory of an ephemeral [`Cluster`].
+const SECRETS: &str = "ephemeral/secrets";
 
 /// A cluster that several works share.
 #[derive(Debug)]
@@ -60,7 +60,7 @@ impl Shared {
     /// Describes the cluster that [`Tools::cluster`] has started below `dir`.
     pub fn new(cluster: &Cluster, url: String, dir: &Path) -> Self {
         let [.., (_, counters)] = cluster.processes();
-        let broker_url = dir.join(BROKER_URL);
+        let broker_url = dir.join(SECRETS).join("amqp-url");
         Self {
             url,
             broker_url,
@@ -107,7 +107,6 @@ impl Tools {
             match run.contender {
                 REPLICATED | ASYNCHRONOUS => {}
                 BROKER => return self.broker(&shared.broker_url),
-                _ if run.work.usage.is_some() => return self.usage_on_cluster(run, shared),
                 _ => return self.load(run, &Target::Http(shared.url.clone()), results),
             }
         }
@@ -183,14 +182,13 @@ impl Tools {
             .arg("--program")
             .arg(&self.headcount);
         command.args(options.split_whitespace()).current_dir(dir);
-        self.result(command)
-    }
-
-    /// Runs the work's script against the coordinator of a running cluster.
-    fn usage_on_cluster(&self, run: Run<'_>, cluster: &Shared) -> Result<Value, String> {
-        let (_, port) = cluster.url.rsplit_once(':').ok_or("the URL has no port")?;
-        let options = run.work.usage.as_deref().unwrap_or_default();
-        self.usage(run, &format!("{options} --port {port}"), &self.scratch)
+        if !run.needs_empty_broker() {
+            return self.result(command);
+        }
+        let broker = Cluster::new(&self.workspace, dir, true)?;
+        command.arg("--secrets").arg(dir.join(SECRETS));
+        let measured = self.result(command);
+        broker.stop().and(measured)
     }
 
     /// Runs a shell script of the checkout that starts its own server.

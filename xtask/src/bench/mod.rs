@@ -83,6 +83,10 @@ pub struct Options {
     /// Measure the last build
     #[arg(long)]
     no_build: bool,
+    /// Measure this headcount instead of the checkout's; the report still names the checkout
+    #[arg(long, value_name = "FILE", requires_all = ["output", "no_build"],
+          conflicts_with = "publish")]
+    program: Option<PathBuf>,
     /// Continue the last run, which was interrupted or failed, with the same commit and options
     #[arg(long)]
     resume: bool,
@@ -289,9 +293,15 @@ fn build(workspace: &Workspace, options: &Options, runs: &[Run<'_>]) -> Result<T
     if has_package && !pgo::program(workspace).exists() {
         return Err("the packages' program is not built; omit --no-build".to_owned());
     }
+    let headcount = match &options.program {
+        // The servers run in other directories, so the path must be absolute.
+        Some(program) => fs::canonicalize(program)
+            .map_err(|why| format!("can't find {}: {why}", program.display()))?,
+        None => workspace.target.join("release/headcount"),
+    };
     Ok(Tools {
         workspace: workspace.clone(),
-        headcount: workspace.target.join("release/headcount"),
+        headcount,
         package: pgo::program(workspace),
         contenders: target.join("release/headcount-bench"),
         installed: workspace.target.join("tools/peers/bin"),

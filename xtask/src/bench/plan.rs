@@ -85,6 +85,8 @@ pub struct Work {
     pub usage: Option<String>,
     /// The script there, if it is not `usage.py`.
     pub script: Option<String>,
+    #[serde(default)]
+    broker: bool,
     pub contenders: BTreeMap<String, Vec<u8>>,
 }
 
@@ -199,6 +201,11 @@ impl Run<'_> {
         self.cluster.filter(|_| self.work.ids.is_none())
     }
 
+    /// Whether its script starts a cluster, and so needs an empty broker.
+    pub fn needs_empty_broker(&self) -> bool {
+        self.work.broker && self.contender != "postgres"
+    }
+
     /// The tools that its work and its contender need in addition to those for building.
     fn needs(&self) -> [Option<&'static str>; 3] {
         let of_work = match self.work {
@@ -210,7 +217,8 @@ impl Run<'_> {
             "postgres" => Some("postgresql"),
             _ => None,
         };
-        [self.cluster.map(|_| "rabbitmq"), of_work, of_contender]
+        let has_broker = self.cluster.is_some() || self.needs_empty_broker();
+        [has_broker.then_some("rabbitmq"), of_work, of_contender]
     }
 }
 
@@ -389,6 +397,7 @@ mod tests {
         assert_eq!(needs(&[28], Scale::Headline), [true, false, true, false]);
         assert_eq!(needs(&[29], Scale::Headline), [true, true, false, true]);
         let script_on_cluster = plan.runs(&[33], Scale::Headline).expect("a row");
-        assert_eq!(needed(&script_on_cluster), ["cc", "rabbitmq", "chdb"]);
+        let tools = BTreeSet::from_iter(needed(&script_on_cluster));
+        assert_eq!(tools, ["cc", "rabbitmq", "chdb", "postgresql"].into());
     }
 }
