@@ -123,6 +123,10 @@ impl Period {
         is_valid.then(|| Self(boundaries.into()))
     }
 
+    pub(crate) fn all_time() -> Self {
+        Self([Quarter::FIRST, Quarter::LAST].into())
+    }
+
     /// Where each bucket begins, and where the last one ends.
     #[must_use]
     pub fn boundaries(&self) -> &[Quarter] {

@@ -25,6 +25,7 @@ use crate::disk::memtable::meters::Meters;
 use crate::disk::meters::answer::Begun;
 use crate::disk::meters::records::Records;
 use crate::disk::meters::staged::is_correction;
+use crate::disk::totals::cache::TotalsCache;
 use crate::state::growth_sample::GrowthSample;
 use crate::state::key_totals::KeyTotals;
 use crate::state::tenants::{Tenants, TenantsCopy, take_off};
@@ -540,6 +541,9 @@ impl StoreReader for MemoryReader {
         question: &MeterQuestion,
     ) -> PendingRead<Scan<MeterAnswer>> {
         let mut begun = Begun::new(question.clone(), committed);
+        if let MeterQuestion::Totals(_) = question {
+            begun.lease(&TotalsCache::new(usize::MAX));
+        }
         begun.add(&self.shared.items.read().meters(committed.horizon()));
         let found = begun.finish(&[], &|_| false);
         found

@@ -157,9 +157,9 @@ metrics! {
     STORE_STALL_SECONDS: Histogram "headcount_store_stall_duration_seconds" [],
         "Seconds that a commit waited for a flush, because the disk is slower than the items";
     ROLLUP_BYTES: Gauge "headcount_store_rollup_bytes" [],
-        "Memory of the cached rollups, which answer repeated reads of a meter by one dimension";
+        "Memory of the running totals, which answer spends and repeated reads of a meter";
     ROLLUP_LOOKUPS: Counter "headcount_store_rollup_lookups_total" ["result"],
-        "Lookups of the rollup of one run by a read of a meter; result is hit or miss";
+        "Lookups of a running total by a spend or a read of a meter; result is hit or miss";
     STORE_FULL: Gauge "headcount_store_full" [],
         "Whether the store accepts no changes because its disk has no room";
     COUNTER_UP: Gauge "headcount_counter_up" ["counter"],

@@ -99,6 +99,7 @@ impl TotalsRead {
             filter,
             after: None,
             limits: (1, self.scopes.len()),
+            top: None,
         })
     }
 

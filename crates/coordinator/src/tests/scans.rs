@@ -196,6 +196,7 @@ pub(super) fn meter_query(aggregate: Aggregate) -> MeterQuery {
         filter: [].into(),
         after: None,
         limits: (1, 1),
+        top: None,
     };
     MeterQuery {
         question: page.into(),

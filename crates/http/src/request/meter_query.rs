@@ -151,6 +151,7 @@ pub(crate) fn page_of(
             .transpose()?,
         by,
         limits: limit.map_or(LIMITS_DEFAULT, |limit| (limit.min(TENANTS_MAX), limit)),
+        top: None,
     })
 }
 

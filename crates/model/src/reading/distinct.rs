@@ -97,11 +97,15 @@ impl ValueSet {
 
     pub(crate) fn extend(&mut self, added: impl ExactSizeIterator<Item = Member>) {
         let members = Arc::make_mut(&mut self.0);
-        let sorted = members.len();
+        let known = members.len();
         members.reserve_exact(added.len());
         members.extend(added);
+        let ascending = members[known..]
+            .windows(2)
+            .take_while(|pair| pair[0] <= pair[1]);
+        let sorted = known + ascending.count();
         members[sorted..].sort_unstable();
-        // The stable sort finds the two sorted runs, and merges them.
+        // The stable sort finds the sorted runs, and merges them.
         members.sort();
         remove_redundant(members);
         members.shrink_to_fit();

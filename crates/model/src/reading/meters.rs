@@ -224,9 +224,31 @@ pub struct MeterPageQuery {
     pub after: Option<PageEnd>,
     /// The requested maximum numbers of tenants and groups. [`Self::limits()`] clamps them.
     pub limits: (usize, usize),
+    /// Allows a store to omit the groups that are not among a tenant's `top` greatest, with ties in
+    /// key order. Only right with one partition. Release 0.7 ignores this, and omits nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub top: Option<usize>,
 }
 
 impl MeterPageQuery {
+    /// A query for the sums of all time, of no tenant yet.
+    #[must_use]
+    pub fn sums(meter: &str, by: &[String], filter: &BTreeMap<String, BTreeSet<String>>) -> Self {
+        Self {
+            tenants: Vec::new(),
+            meter: meter.to_owned(),
+            aggregate: Aggregate::Sum,
+            distinct: None,
+            period: Period::all_time(),
+            instants_ms: Vec::new(),
+            by: by.to_vec(),
+            filter: filter.clone(),
+            after: None,
+            limits: (1, METER_GROUPS_MAX),
+            top: None,
+        }
+    }
+
     /// Maximum number of [members](crate::ValueSet) in one partition's page; 0 unless the query is
     /// a distinct count.
     #[must_use]

@@ -12,7 +12,7 @@ use super::meters::{Aggregate, Cell, GroupKey, MeterPageQuery, PageEnd};
 use crate::{Decimal, TenantName};
 
 /// The buckets of a tenant, and some of its groups.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TenantCells {
     /// The buckets over all the tenant's readings that pass the filter, including groups that are
     /// not on this page.

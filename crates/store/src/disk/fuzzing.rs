@@ -221,7 +221,7 @@ fn insert_readings(store: &mut DiskStore, revision: u64) -> Result<(), StoreErro
 
 /// Queries the meter of the sample readings in every way.
 fn read_meter(reader: &impl StoreReader, period: &Period) -> Result<(), StoreError> {
-    // Only a read of one tenant looks for the summaries and rollups of so few readings.
+    // Only a read of one tenant looks for the summaries and totals of so few readings.
     let spans = tenant(0)
         .map(TenantSpan::One)
         .into_iter()
@@ -249,6 +249,7 @@ fn read_meter(reader: &impl StoreReader, period: &Period) -> Result<(), StoreErr
             filter: Default::default(),
             after: None,
             limits: (2, 2),
+            top: None,
         }));
         let begun = reader.meters(&reader.committed(), &question);
         begun.finish()?.finish()?;

@@ -225,7 +225,6 @@ mod legacy;
 pub(crate) mod memtable;
 pub(crate) mod meters;
 mod repair;
-pub(crate) mod rollup;
 mod run;
 #[cfg(any(test, feature = "test-util"))]
 mod sample;
@@ -233,6 +232,7 @@ mod scan;
 #[cfg(any(test, feature = "test-util"))]
 pub mod sim_disk;
 mod sorter;
+pub(crate) mod totals;
 
 pub use crate::state::epoch_file::COLD_EPOCH_BYTES;
 pub use backup::{
@@ -380,10 +380,10 @@ impl DiskOptions {
         self.journal_ahead_bytes.min(JOURNAL_AHEAD_BYTES_DEFAULT) / 2 + FLUSH_BYTES
     }
 
-    /// Memory for cached rollups, in bytes, in addition to the limit. Building a rollup can take as
-    /// much again.
-    fn rollups_bytes_max(&self) -> usize {
-        self.memory_bytes_max / 4
+    /// Memory for running totals, in bytes, in addition to the limit. Seeding a table can take half
+    /// as much again.
+    fn totals_bytes_max(&self) -> usize {
+        self.memory_bytes_max / 3
     }
 
     /// Memory for the counts that were read last, in bytes.

@@ -22,6 +22,11 @@ pub(super) trait Fold {
     /// The maximum number of tenants or groups that the fold keeps.
     fn rows_max(&self) -> usize;
 
+    /// How many of a tenant's greatest groups the fold needs; `None` for all groups.
+    fn top_groups(&self) -> Option<usize> {
+        None
+    }
+
     /// Adds the next page. Fails if the result would exceed a limit.
     fn add(&mut self, page: MeterPage) -> Result<(), Problem>;
 
@@ -83,6 +88,10 @@ impl Fold for TopGroups {
 
     fn rows_max(&self) -> usize {
         self.ranking.top
+    }
+
+    fn top_groups(&self) -> Option<usize> {
+        Some(self.ranking.top)
     }
 
     fn add(&mut self, page: MeterPage) -> Result<(), Problem> {
@@ -235,6 +244,7 @@ mod tests {
             filter: BTreeMap::new(),
             after: None,
             limits: (1, 1),
+            top: None,
         }
     }
 

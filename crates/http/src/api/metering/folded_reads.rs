@@ -53,6 +53,9 @@ impl MeterReads<'_> {
             [TenantSpan::One(_)] => (1, METER_GROUPS_MAX),
             _ => (TENANTS_MAX, METER_GROUPS_MAX),
         };
+        // With several partitions, the overall winner may lead in none of them.
+        let is_whole = self.app.coordinator.partitioning().count() == 1;
+        next.top = fold.top_groups().filter(|_| is_whole);
         let rows = fold.rows_max();
         let _memory = self.reserve_rows(&next, rows, &mut options).await?;
         let (mut exact, mut missing, mut unknown) = (true, BTreeSet::new(), Vec::new());

@@ -365,6 +365,7 @@ mod tests {
             filter: Default::default(),
             after: None,
             limits: (1_000, 10_000),
+            top: None,
         };
         assert_eq!(shrunk(&asked, 4, SHARE_BYTES_MAX), asked);
         let bytes = page_bytes(&shrunk(&asked, 64, SHARE_BYTES_MAX), 64);

@@ -556,6 +556,7 @@ mod tests {
             filter: Default::default(),
             after: Some(PageEnd::after(first.clone())),
             limits: (2, 2),
+            top: None,
         };
         let rows = TenantRows::new(&asked, &["1", "2", "3"].map(String::from));
         let total = Decimal::value("-0.25").ok();

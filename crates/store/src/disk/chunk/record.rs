@@ -12,7 +12,9 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use crate::disk::chunk::ChunkRow;
-use headcount_model::{GroupName, Horizon, ItemHash, TenantItems, TenantName, Version, Versions};
+use headcount_model::{
+    GroupName, Horizon, ItemHash, TenantItems, TenantName, Version, VersionParts, Versions,
+};
 
 /// See the module documentation.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -207,6 +209,17 @@ impl StagedChange {
         match self {
             Self::First(tenant, first) => (tenant, first.hash),
             Self::Other(change) => (&change.tenant, change.hash),
+        }
+    }
+
+    /// Passes the change's lines to `take`, each with its sign.
+    pub(crate) fn each_line(&self, mut take: impl FnMut(VersionParts<'_>, i64)) {
+        match self {
+            Self::Other(change) => change.each_line(|entry, _, sign| take(entry.parts(), sign)),
+            Self::First(_, first) => {
+                let line = VersionParts::of(first.texts().0).filter(|_| first.has_line);
+                line.into_iter().for_each(|line| take(line, 1));
+            }
         }
     }
 

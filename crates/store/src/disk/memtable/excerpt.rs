@@ -7,7 +7,7 @@
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::few::FewReadings;
 use crate::disk::chunk::summary::Summary;
@@ -40,17 +40,6 @@ pub(crate) struct LineChunk {
     pub(crate) summary: Option<Arc<Chunk>>,
     /// Whether all lines are first versions, which also serve as the records of their ids.
     pub(super) are_records: bool,
-}
-
-/// Identifies one tenant's lines in one memtable. Each default value is unique in the process.
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) struct LinesId(u64);
-
-impl Default for LinesId {
-    fn default() -> Self {
-        static NEXT: AtomicU64 = AtomicU64::new(0);
-        Self(NEXT.fetch_add(1, Ordering::Relaxed))
-    }
 }
 
 /// The size of a tenant's chunks.
@@ -94,7 +83,6 @@ pub(crate) struct TenantChunks {
     pub(super) records: Vec<Arc<Chunk>>,
     /// The full chunks, then up to two open ones.
     pub(crate) lines: Vec<LineChunk>,
-    pub(crate) lines_id: LinesId,
     /// The signed number of lines per shape (`meters/names`). Entries that reach 0 are kept.
     shapes: Arc<BTreeMap<Box<str>, i64>>,
     pub(super) size: Size,
@@ -104,7 +92,7 @@ pub(crate) struct TenantChunks {
 
 impl TenantChunks {
     /// The number of chunks of lines that are full, and so never change again.
-    pub(crate) fn full_chunks(&self) -> usize {
+    fn full_chunks(&self) -> usize {
         self.lines.partition_point(|chunk| chunk.summary.is_some())
     }
 
@@ -247,7 +235,6 @@ impl Content {
         TenantChunks {
             records: Vec::new(),
             lines,
-            lines_id: own.lines_id,
             shapes: Arc::clone(&own.shapes),
             size: Size::default(),
             name_bytes: own.name_bytes,

@@ -5,15 +5,13 @@
 
 use super::groups::{Addend, Groups};
 use super::query::{Query, Row};
-use super::rollups::Plan;
 use super::scanner::{Access, Scanner};
 use super::work::Stop;
 use crate::disk::chunk::Kind;
 use crate::disk::chunk::projection::Projection;
 use crate::disk::chunk::summary::Stretch;
-use crate::disk::rollup::{self, Totals};
 use headcount_model::{
-    Aggregate, Cell, Digest, GroupKey, METER_CELLS_MAX, MeterPageQuery, TenantCells, TenantName,
+    Aggregate, Cell, Digest, GroupKey, METER_CELLS_MAX, TenantCells, TenantName,
 };
 
 /// The group limit of an extra pass, needed when cancelled groups took up the previous pass's
@@ -80,34 +78,6 @@ fn add_rows(query: &Query<'_>, projection: &Projection, rows: &[Row], groups: &m
     subtotals.into_iter().flatten().for_each(flush);
 }
 
-/// Adds the rollups of a sum or a count, which has one bucket and at most one dimension.
-fn add_rollups(asked: &MeterPageQuery, plan: &Plan, after: Option<&GroupKey>, groups: &mut Groups) {
-    let addend = |Totals { count, sum }| {
-        let is_count = asked.aggregate == Aggregate::Count;
-        let cell = Some((0, if is_count { count.into() } else { sum }));
-        Addend {
-            bucket: 0,
-            count,
-            cell,
-        }
-    };
-    let allowed = asked.filter.values().next();
-    for rollup in &plan.rollups {
-        let filtered = allowed.into_iter().flatten();
-        let filtered = filtered.map(|text| (Some(text.as_str()), rollup.get(text.as_bytes())));
-        let all = allowed.is_none().then_some((None, rollup.totals));
-        for (text, totals) in filtered.chain(all).filter(|(_, totals)| !totals.is_zero()) {
-            groups.add(text.into_iter().take(asked.by.len()), &addend(totals));
-        }
-    }
-    if allowed.is_none() && !asked.by.is_empty() {
-        let after = after.and_then(|key| key.first()).map(String::as_bytes);
-        let entries = rollup::merged(&plan.rollups, after);
-        let text = |key| str::from_utf8(key).unwrap_or_default();
-        groups.start_with(entries.map(|(key, totals)| (text(key), addend(totals))));
-    }
-}
-
 /// A summary has digests only of all its groups together.
 fn digest_access(query: &Query<'_>, stretch: Stretch) -> Access {
     if stretch.has_digests && query.wanted.names.is_empty() {
@@ -121,16 +91,12 @@ fn digest_access(query: &Query<'_>, stretch: Stretch) -> Access {
 pub(super) fn read(
     scanner: &mut Scanner<'_>,
     tenant: &TenantName,
-    plan: &Plan,
     mut after: Option<GroupKey>,
     groups_max: usize,
 ) -> Result<TenantCells, Stop> {
     let (query, mut found, mut held_max) = (scanner.query, Vec::new(), groups_max);
     loop {
         let mut groups = Groups::new(query.asked, after.as_ref(), held_max);
-        if query.counted.is_none() && !plan.rollups.is_empty() {
-            add_rollups(query.asked, plan, after.as_ref(), &mut groups);
-        }
         let add = &mut |projection: &Projection, rows: Vec<Row>| {
             add_rows(query, projection, &rows, &mut groups);
             Ok(())
@@ -145,7 +111,7 @@ pub(super) fn read(
                 add,
             ),
             Aggregate::Sum | Aggregate::Count | Aggregate::Distinct => {
-                scanner.scan_except(tenant, &plan.covered, Access::Summary, add)
+                scanner.scan(tenant, &query.times_ms, &|_, _| Access::Summary, add)
             }
             Aggregate::Max => scanner.scan_live(tenant, Access::Summary, add),
             Aggregate::Latest => scanner.scan_live(tenant, Access::Lines, add),

@@ -4,32 +4,37 @@
 //! amount. Shapes (signed line counts per meter and dimension names) are merged before use, so a
 //! meter whose readings are all cancelled does not appear.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
+use super::edges::{Snapshot, edges};
 use super::lookup::{RecordLookup, may_have};
-use super::page::Listed;
+use super::page::{Cached, Listed};
 use super::query::Query;
-use super::rollups::{Plan, Planner, source_query};
-use super::scanner::Scanner;
+use super::scanner::{Scanner, intersection};
 use super::work::{GivesUp, Stop, Work};
-use super::{aggregate, list, page};
+use super::{list, page};
 use crate::disk::chunk::record::Record;
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::memtable::meters::Meters;
-use crate::disk::rollup::cache::RollupCache;
 use crate::disk::run::Run;
 use crate::disk::run::row::SEPARATOR;
 use crate::disk::run::row_merge::{RowBuffer, RowMerge};
 use crate::disk::run::section::{Section, past, shape_count, tenant_of};
+use crate::disk::totals::cache::TotalsCache;
+use crate::disk::totals::{Lease, Need};
 use crate::{CommittedState, StoreError};
 use headcount_model::{
     BY_ID_BYTES_MAX, Decimal, ErasedTenants, Horizon, ItemHash, METER_NAMES_MAX, MeterAnswer,
-    MeterPage, MeterPageQuery, MeterQuestion, PageEnd, TenantName, TenantSpan, Versions, names_in,
+    MeterPage, MeterPageQuery, MeterQuestion, PageEnd, Scope, TenantName, TenantSpan, Versions,
+    names_in,
 };
 
-/// The most ids or filter values, and the most rows, of a [quick](Begun::finish_quickly) answer.
-const QUICK_LOOKUPS_MAX: usize = 8;
+/// Collecting this many groups by a scan costs about as much as seeding their table.
+const LARGE_PAGE_GROUPS: usize = 5_000;
+/// The most ids, and the most rows, of a [quick](Begun::finish_quickly) answer.
+const QUICK_IDS_MAX: usize = 128;
 const QUICK_ROWS_MAX: u64 = 2_048;
 /// The most lines of a [small](Listed::is_small) tenant. Tests have both kinds.
 const SMALL_LINES_MAX: u64 = if cfg!(test) { 8 } else { 64 };
@@ -47,15 +52,14 @@ pub(crate) struct Begun {
     ids: u64,
     /// The threads that read a page of many tenants; 0 for the calling thread.
     pub(crate) threads: usize,
-    pub(crate) rollups: Option<Arc<RollupCache>>,
+    cache: Option<Arc<TotalsCache>>,
+    /// The running totals for the scopes of one tenant, or for the tenants of a page.
+    scope_leases: Vec<Lease>,
+    page_leases: BTreeMap<TenantName, Lease>,
 }
 
 impl Begun {
     pub(crate) fn new(question: MeterQuestion, committed: &CommittedState) -> Self {
-        let question = match question {
-            MeterQuestion::Totals(of) => MeterQuestion::ById(of.tenant.clone(), of.ids.clone()),
-            other => other,
-        };
         Self {
             question,
             erased: Arc::clone(committed.erased()),
@@ -65,13 +69,18 @@ impl Begun {
             records: BTreeMap::new(),
             ids: committed.reading_ids(),
             threads: 0,
-            rollups: None,
+            cache: None,
+            scope_leases: Vec::new(),
+            page_leases: BTreeMap::new(),
         }
     }
 
     /// The answer if there is nothing to read.
     pub(crate) fn blank(&self) -> MeterAnswer {
+        let zero =
+            |scope: &Arc<Scope>| (scope.bounds_ms[0] >= self.horizon.ms()).then_some(Decimal::ZERO);
         MeterAnswer {
+            totals: self.scopes().iter().map(zero).collect(),
             ids: self.ids,
             horizon: self.horizon,
             ..MeterAnswer::default()
@@ -88,26 +97,96 @@ impl Begun {
         self.question.is_large()
     }
 
+    fn scopes(&self) -> &[Arc<Scope>] {
+        match &self.question {
+            MeterQuestion::Totals(asked) => &asked.scopes,
+            _ => &[],
+        }
+    }
+
+    fn period_of(&self, scope: usize) -> Range<u64> {
+        Need::of_scope(&self.scopes()[scope]).period
+    }
+
+    /// The times that the totals must scan.
+    fn scope_edges(&self) -> impl Iterator<Item = Range<u64>> {
+        let of = |lease: &Lease| edges(lease, lease.needs.iter().map(|at| self.period_of(*at)));
+        (self.scope_leases.iter().flat_map(of)).filter(|times| !times.is_empty())
+    }
+
+    pub(crate) fn has_edges(&self) -> bool {
+        self.scope_edges().next().is_some()
+    }
+
+    /// Leases the running totals that serve the query. Call this before [`Self::add`], while the
+    /// committed state is locked.
+    pub(crate) fn lease(&mut self, cache: &Arc<TotalsCache>) {
+        let tenant = self.question.tenant();
+        if self.reads_nothing() {
+            return;
+        } else if let MeterQuestion::Totals(asked) = &self.question {
+            // In reverse, a distinct count creates the table that also has its occurrences, and
+            // the latest period becomes a table's target.
+            let needs = asked.scopes.iter().map(|scope| Need::of_scope(scope));
+            let needs = needs.enumerate().rev().filter(|(_, Need { period, .. })| {
+                !period.is_empty() && period.start >= self.horizon.ms()
+            });
+            self.scope_leases = cache.lease(&asked.tenant, needs, true);
+        } else if let Some(asked) = self.question.page()
+            && let Some(need) = Need::of_page(asked)
+        {
+            let is_plain = asked.distinct.is_none() && asked.filter.is_empty();
+            if is_plain && asked.by.is_empty() && tenant.is_none() {
+                // An invoice run would fill the cache with totals that summaries give cheaply.
+                return;
+            }
+            // A first read seeds a table only if its scan would do the same work.
+            let is_eager =
+                is_plain && (asked.by.is_empty() || asked.limits().1 >= LARGE_PAGE_GROUPS);
+            let tenants =
+                tenant.map_or_else(|| cache.tenants(asked, &need), |one| vec![one.clone()]);
+            for tenant in tenants.into_iter().filter(|name| !self.erased.hides(name)) {
+                let lease = cache.lease(&tenant, [(0, need.clone())], is_eager).pop();
+                self.page_leases.extend(lease.map(|lease| (tenant, lease)));
+            }
+        }
+        self.cache = Some(Arc::clone(cache));
+    }
+
+    fn snapshot<'r>(&'r self, runs: &'r [Arc<Run>], work: &'r Work<'r>) -> Option<Snapshot<'r>> {
+        Some(Snapshot {
+            cache: self.cache.as_ref()?,
+            runs,
+            memory: &self.memory,
+            work,
+        })
+    }
+
     /// Takes the data that the query needs from a memtable.
     pub(crate) fn add(&mut self, meters: &Meters) {
+        let has_edges = self.has_edges();
+        let mut add_record = |tenant, hash: &ItemHash| {
+            let mut record = self.records.remove(hash).unwrap_or_default();
+            meters.add_record(tenant, *hash, &mut record);
+            if !record.versions.is_empty() {
+                self.records.insert(*hash, record);
+            }
+        };
         match &self.question {
             MeterQuestion::Page(asked) | MeterQuestion::PageBetween(asked) => {
                 let (excerpt, last) = meters.excerpt_for(asked, &self.erased);
                 self.complete_to = self.complete_to.take().into_iter().chain(last).min();
                 self.memory.push(excerpt);
             }
-            MeterQuestion::Totals(_) => {}
+            MeterQuestion::Totals(asked) => {
+                (asked.ids.iter()).for_each(|hash| add_record(&asked.tenant, hash));
+                (self.memory).extend(has_edges.then(|| meters.excerpt_of(&asked.tenant)));
+            }
             MeterQuestion::Names(tenant) => self.memory.push(meters.excerpt_of(tenant)),
             MeterQuestion::NamesIn(spans) => self.memory.push(meters.shapes_in(spans)),
             MeterQuestion::List(asked) => self.memory.push(meters.excerpt_of(&asked.tenant)),
-            MeterQuestion::Versions(tenant, hash) => {
-                meters.add_record(tenant, *hash, self.records.entry(*hash).or_default());
-            }
-            MeterQuestion::ById(tenant, hashes) => {
-                for hash in hashes {
-                    meters.add_record(tenant, *hash, self.records.entry(*hash).or_default());
-                }
-            }
+            MeterQuestion::Versions(tenant, hash) => add_record(tenant, hash),
+            MeterQuestion::ById(tenant, ids) => ids.iter().for_each(|id| add_record(tenant, id)),
         }
     }
 
@@ -119,25 +198,44 @@ impl Begun {
         }
         let tenant = self.question.tenant()?;
         let work = Work::new(&|rows| rows > QUICK_ROWS_MAX);
-        if let MeterQuestion::ById(_, hashes) = &self.question {
-            let is_quick = hashes.len() <= QUICK_LOOKUPS_MAX
-                && !hashes.iter().any(|hash| may_have(runs, tenant, *hash));
-            return is_quick.then(|| self.read(&[], &work).ok())?;
-        }
-        let asked = self.question.page().filter(|asked| is_few_totals(asked))?;
-        let (query, cache) = (Query::new(asked), self.rollups.as_ref()?);
-        let plan = Plan::cached(&query, tenant, cache, (runs, &self.memory))?;
-        let scanner = &mut Scanner::new(&query, &[], &self.memory, &work);
-        let cells = aggregate::read(scanner, tenant, &plan, None, QUICK_LOOKUPS_MAX).ok()?;
-        // Otherwise only the shapes on disk tell whether the tenant has the meter.
-        let has_meter = asked.aggregate.value(&cells.buckets)? != Decimal::ZERO;
-        has_meter.then(|| MeterAnswer {
-            page: MeterPage {
-                tenants: [(tenant.clone(), cells)].into(),
-                ..MeterPage::default()
-            },
-            ..self.blank()
-        })
+        let ids = match &self.question {
+            MeterQuestion::ById(_, ids) => ids,
+            MeterQuestion::Totals(asked) => &asked.ids,
+            _ => return self.quick_page(tenant, runs, &work),
+        };
+        let is_quick = ids.len() <= QUICK_IDS_MAX
+            && self.scope_edges().all(|times| is_in_memory(&times, runs))
+            && !may_have(runs, tenant, ids);
+        is_quick.then(|| self.read(&[], &work).ok())?
+    }
+
+    /// A page with one total, or with the groups that its filter names.
+    fn quick_page(
+        &self,
+        tenant: &TenantName,
+        runs: &[Arc<Run>],
+        work: &Work<'_>,
+    ) -> Option<MeterAnswer> {
+        let (asked, lease) = (self.question.page()?, self.page_leases.get(tenant)?);
+        let (period, mut found) = (Need::of_page(asked)?.period, self.blank());
+        let edges = edges(lease, std::iter::once(period.clone()));
+        let is_quick = (asked.by.is_empty() || !asked.filter.is_empty())
+            && asked.after.is_none()
+            && asked.distinct.is_none()
+            && edges.iter().all(|times| is_in_memory(times, runs));
+        let (snapshot, period) = (self.snapshot(&[], work).filter(|_| is_quick)?, |_| {
+            period.clone()
+        });
+        let read = snapshot.read((tenant, lease), period, |_, view| {
+            // Otherwise only the shapes on disk tell whether the tenant has the meter.
+            if view.all().count > 0 {
+                let (cells, _) = view.page(asked, None, (asked.limits().1 + 1, 0), work)?;
+                found.page.tenants.insert(tenant.clone(), cells);
+            }
+            Ok(())
+        });
+        found.page.truncate(asked.limits());
+        (read.is_ok() && !found.page.tenants.is_empty()).then_some(found)
     }
 
     /// Reads the runs and completes the answer; `None` if the read gave up. Can be retried.
@@ -170,22 +268,20 @@ impl Begun {
                 let record = self.record(&mut RecordLookup::new(runs), tenant, *hash)?;
                 found.versions = self.set_expired_aside(*hash, &record, &mut found);
             }
-            MeterQuestion::ById(tenant, hashes) => {
-                let (mut lookup, mut bytes) = (RecordLookup::new(runs), 0);
-                for &hash in hashes {
-                    let (record, fits) = (
-                        self.record(&mut lookup, tenant, hash)?,
-                        bytes < BY_ID_BYTES_MAX,
-                    );
-                    bytes += record.bytes();
-                    if !record.versions.is_empty() {
-                        let versions =
-                            fits.then(|| self.set_expired_aside(hash, &record, &mut found));
-                        found.by_id.insert(hash, versions);
-                    }
+            MeterQuestion::ById(tenant, ids) => self.add_ids(tenant, ids, runs, &mut found)?,
+            MeterQuestion::Totals(asked) => {
+                for (at, total) in found.totals.iter_mut().enumerate() {
+                    total.take_if(|_| !self.period_of(at).is_empty());
                 }
+                let (snapshot, period_of) = (self.snapshot(runs, work), |at| self.period_of(at));
+                for (lease, snapshot) in self.scope_leases.iter().zip(snapshot.iter().cycle()) {
+                    snapshot.read((&asked.tenant, lease), period_of, |at, view| {
+                        found.totals[at] = Some(view.total(&asked.scopes[at], work)?);
+                        Ok(())
+                    })?;
+                }
+                self.add_ids(&asked.tenant, &asked.ids, runs, &mut found)?;
             }
-            MeterQuestion::Totals(_) => {}
             MeterQuestion::List(asked) => found.list = list::page(asked, runs, &self.memory, work)?,
         }
         Ok(found)
@@ -199,24 +295,41 @@ impl Begun {
     ) -> Result<MeterPage, Stop> {
         let (tenants, query) = (self.tenants(asked, runs, work)?, Query::new(asked));
         let end = self.complete_to.clone().map(PageEnd::after);
-        let source = source_query(asked);
-        let source = source.as_ref().map(Query::new);
-        let readers = || {
-            let planner = self
-                .rollups
-                .as_ref()
-                .zip(source.as_ref())
-                .map(|(cache, source)| {
-                    Planner::new(
-                        asked,
-                        cache,
-                        runs,
-                        Scanner::new(source, runs, &self.memory, work),
-                    )
-                });
-            (Scanner::new(&query, runs, &self.memory, work), planner)
-        };
-        page::read(asked, (&tenants, end), self.threads, readers)
+        let cached = self.snapshot(runs, work).zip(Need::of_page(asked));
+        let cached = cached.map(|(snapshot, need)| Cached {
+            snapshot,
+            need,
+            leases: &self.page_leases,
+        });
+        let scanner = || Scanner::new(&query, runs, &self.memory, work);
+        page::read(
+            asked,
+            (&tenants, end),
+            self.threads,
+            cached.as_ref(),
+            scanner,
+        )
+    }
+
+    fn add_ids(
+        &self,
+        tenant: &TenantName,
+        ids: &BTreeSet<ItemHash>,
+        runs: &[Arc<Run>],
+        to: &mut MeterAnswer,
+    ) -> Result<(), StoreError> {
+        let (mut lookup, mut bytes) = (RecordLookup::new(runs), 0);
+        let may_exist = |hash: &&ItemHash| !runs.is_empty() || self.records.contains_key(hash);
+        for &hash in ids.iter().filter(may_exist) {
+            let record = self.record(&mut lookup, tenant, hash)?;
+            if !record.versions.is_empty() {
+                let fits = bytes < BY_ID_BYTES_MAX;
+                let versions = fits.then(|| self.set_expired_aside(hash, &record, to));
+                to.by_id.insert(hash, versions);
+            }
+            bytes += record.bytes();
+        }
+        Ok(())
     }
 
     fn record(
@@ -316,12 +429,10 @@ impl Begun {
     }
 }
 
-/// Whether a query asks for one total, or for a few named groups that fit into its page.
-fn is_few_totals(asked: &MeterPageQuery) -> bool {
-    let values_max = QUICK_LOOKUPS_MAX.min(asked.limits().1);
-    let allowed = asked.filter.values().next();
-    let is_few = allowed.map_or(asked.by.is_empty(), |values| values.len() <= values_max);
-    is_few && asked.after.is_none() && asked.distinct.is_none()
+/// Whether no run has lines within `times`.
+fn is_in_memory(times: &Range<u64>, runs: &[Arc<Run>]) -> bool {
+    let mut dated = runs.iter().filter(|run| run.may_have_lines(times));
+    dated.all(|run| intersection(times, &run.rows.times_ms()).is_empty())
 }
 
 /// Counts a tenant's lines of a meter until they exceed [`SMALL_LINES_MAX`], and moves past the

@@ -2,57 +2,78 @@
 //!
 //! Invariant: the set exceeds its limit by at most one batch, and the scan stops there.
 //!
-//! Most values repeat. A value is hashed about once per chunk, and a batch removes duplicates
-//! before anything is sorted. Comparing texts instead of hashes would cost a second cache miss for
-//! each row.
-
-use std::sync::Arc;
+//! Most values repeat, so a batch removes duplicates before anything is sorted. A short value is
+//! its own key there, and is hashed once per batch. A long value is hashed about once per chunk,
+//! because comparing its text would cost a second cache miss for each row.
 
 use hashbrown::HashSet;
 
 use super::query::{Query, Row};
-use super::rollups::{self, Plan};
-use super::scanner::{Access, Scanner, Visit};
+use super::scanner::{Access, Scanner};
 use super::work::Stop;
 use crate::disk::chunk::projection::{Dimension, Projection};
-use crate::disk::rollup::{self, KeyKind, Rollup};
 use headcount_model::{Fit, GroupKey, ItemHash, Member, TenantCells, TenantName};
 
 /// The most values of a batch: with one more chunk, they fit a table of 2^17 slots.
 const BATCH_VALUES_MAX: usize = 110_000;
-/// The memory for each of these values while the lines without a cached rollup are rolled up.
-const ROLLED_UP_BYTES: usize = 128;
+/// The longest value that a batch keeps as text.
+const SHORT_BYTES_MAX: usize = 15;
 
 /// A bucket, and perhaps a group of the page.
 type Place = (u16, Option<u16>);
 
 /// The different occurrences of values that are not in the set yet.
 #[derive(Default)]
-struct Batch(HashSet<(ItemHash, Place)>);
+struct Batch(HashSet<(Value, Place)>);
+
+/// A short text or a hash, padded. The last byte is the text's length, or 0 for a hash.
+type Value = [u8; SHORT_BYTES_MAX + 1];
+
+fn padded(bytes: &[u8], text_bytes: usize) -> Value {
+    let mut value = Value::default();
+    value[..bytes.len()].copy_from_slice(bytes);
+    value[SHORT_BYTES_MAX] = text_bytes as u8;
+    value
+}
 
 impl Batch {
     /// Adds the values of some rows of a chunk.
     fn add(&mut self, values: &Dimension, rows: impl Iterator<Item = (usize, Place)>) {
         let mut last_places = vec![None; values.texts.len()];
-        let new: Vec<_> = rows
-            .filter(|(at, place)| last_places[values.codes[*at]].replace(*place) != Some(*place))
-            .map(|(at, place)| (values.text(at), place))
-            .filter(|(text, _)| !text.is_empty())
-            .collect();
-        let hashes = ItemHash::of_ids(new.iter().map(|(text, _)| *text));
-        self.0.extend(
-            hashes
-                .iter()
-                .zip(new)
-                .map(|(hash, (_, place))| (*hash, place)),
-        );
+        let (mut new, mut long) = (Vec::with_capacity(values.texts.len()), Vec::new());
+        for (at, place) in rows {
+            if last_places[values.codes[at]].replace(place) != Some(place) {
+                match values.text(at) {
+                    "" => {}
+                    text if text.len() > SHORT_BYTES_MAX => long.push((text, place)),
+                    text => new.push((padded(text.as_bytes(), text.len()), place)),
+                }
+            }
+        }
+        let hashes = ItemHash::of_ids(long.iter().map(|(text, _)| *text));
+        let hashed = hashes.iter().zip(long);
+        new.extend(hashed.map(|(hash, (_, place))| (padded(&hash.0, 0), place)));
+        self.0.extend(new);
     }
 
     fn take_members(&mut self) -> Vec<Member> {
-        let member = |(hash, (bucket, group)): (_, Place)| {
-            Member::new(hash, bucket.into(), group.map(usize::from))
+        let texts = self
+            .0
+            .iter()
+            .map(|([text @ .., bytes], _)| &text[..usize::from(*bytes)]);
+        let texts = texts.filter(|text| !text.is_empty());
+        let texts = texts.map(|text| str::from_utf8(text).unwrap_or_default());
+        let mut hashes = ItemHash::of_ids(texts).into_iter();
+        let member = |(value, (bucket, group)): &(Value, Place)| {
+            let hash = match value[SHORT_BYTES_MAX] {
+                0 => ItemHash(*value.first_chunk()?),
+                _ => hashes.next()?,
+            };
+            Some(Member::new(hash, (*bucket).into(), group.map(usize::from)))
         };
-        self.0.drain().map(member).collect()
+        let members = self.0.iter().filter_map(member).collect();
+        self.0.clear();
+        members
     }
 }
 
@@ -75,26 +96,10 @@ fn groups_of(
     })
 }
 
-/// Adds the values whose count over all `rollups` is positive.
-fn add_rollups(rollups: &[Arc<Rollup>], cells: &mut TenantCells, members_max: usize) -> Fit {
-    let live = rollup::merged(rollups, None).filter(|(_, totals)| totals.count > 0);
-    let hashes = live.filter_map(|(key, _)| key.try_into().ok());
-    let mut members = hashes.map(|hash| Member::new(ItemHash(hash), 0, None));
-    loop {
-        let batch = members.by_ref().take(members_max.min(BATCH_VALUES_MAX) + 1);
-        let batch: Vec<_> = batch.collect();
-        let fit = cells.add_values(&batch, members_max);
-        if batch.is_empty() || fit == Fit::Nothing {
-            return fit;
-        }
-    }
-}
-
 /// Adds the tenant's values to `cells`, if the query counts any.
 pub(super) fn collect(
     scanner: &mut Scanner<'_>,
     tenant: &TenantName,
-    plan: &Plan,
     cells: &mut TenantCells,
     members_max: usize,
 ) -> Result<Fit, Stop> {
@@ -102,15 +107,6 @@ pub(super) fn collect(
     let Some(counted) = query.counted else {
         return Ok(fit);
     };
-    if !plan.rollups.is_empty() {
-        let bytes_max = members_max.min(BATCH_VALUES_MAX) * ROLLED_UP_BYTES;
-        let scan =
-            |visit: Visit<'_>| scanner.scan_except(tenant, &plan.covered, Access::Lines, visit);
-        if let Some(rest) = rollups::build(KeyKind::Hash, bytes_max, scan)? {
-            let all = [&plan.rollups[..], &[Arc::new(rest)]].concat();
-            return Ok(add_rollups(&all, cells, members_max));
-        }
-    }
     let scanned = scanner.scan_live(tenant, Access::Lines, &mut |lines, rows| {
         let grouped = rows.iter().zip(groups_of(query, lines, &rows, cells));
         let placed = grouped

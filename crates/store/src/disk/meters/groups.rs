@@ -34,8 +34,6 @@ pub(super) struct Groups {
     pub(super) aggregate: Aggregate,
     pub(super) buckets: Vec<Cell>,
     groups: HashMap<String, Group>,
-    /// Up to `groups_max` groups that arrived in order, and so bypass the map.
-    ascending: Vec<(String, Group)>,
     groups_max: usize,
     after: Option<String>,
     /// The greatest key that is admitted, once groups were evicted.
@@ -50,7 +48,6 @@ impl Groups {
             aggregate: asked.aggregate,
             buckets: vec![None; asked.period.buckets()],
             groups: HashMap::new(),
-            ascending: Vec::new(),
             groups_max,
             after: after.map(|dimensions| dimensions.join("\0")),
             last: None,
@@ -72,18 +69,6 @@ impl Groups {
             self.add_to_group(&key, addend);
         }
         self.key = key;
-    }
-
-    /// Starts with groups of one bucket whose keys ascend from `after`. Takes only as many as can
-    /// matter, and does not add them to the tenant's bucket.
-    pub(super) fn start_with<'t>(&mut self, mut addends: impl Iterator<Item = (&'t str, Addend)>) {
-        for (key, Addend { count, cell, .. }) in addends.by_ref().take(self.groups_max) {
-            let cells = vec![cell];
-            self.ascending
-                .push((key.to_owned(), Group { count, cells }));
-        }
-        let last = addends.next().and(self.ascending.last());
-        self.last = last.map(|(key, _)| key.clone());
     }
 
     #[inline]
@@ -120,19 +105,8 @@ impl Groups {
         found: &mut Vec<(GroupKey, Vec<Cell>)>,
     ) -> Option<GroupKey> {
         self.evict();
-        let mut groups = std::mem::take(&mut self.ascending);
-        if let Some(last) = &self.last {
-            groups.truncate(groups.partition_point(|(key, _)| key <= last));
-        }
-        for (key, group) in &mut groups {
-            if let Some(Group { count, cells }) = self.groups.remove(key) {
-                group.count = group.count.wrapping_add(count);
-                group.cells[0] = self.aggregate.merge(group.cells[0], cells[0]);
-            }
-        }
-        groups.extend(self.groups.drain());
-        // The stable sort makes use of the part that is sorted already.
-        groups.sort_by(|(one, _), (other, _)| one.cmp(other));
+        let mut groups: Vec<_> = self.groups.drain().collect();
+        groups.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
         let counting = groups.into_iter().filter(|(_, group)| group.count != 0);
         found.extend(counting.map(|(key, group)| (split(key), group.cells)));
         self.last.take().map(split)

@@ -100,7 +100,8 @@ impl Scanner<'_> {
                     .end
                     .saturating_add((window.end - window.start).saturating_mul(2));
             }
-            window = window.end..next_end.max(window.end + 1).min(self.query.times_ms.end);
+            let next_end = next_end.max(window.end.saturating_add(1));
+            window = window.end..next_end.min(self.query.times_ms.end);
         }
         Ok(())
     }

@@ -5,6 +5,7 @@
 //! No memtable or run older than the one with the id's key has rows of its record, and a run's
 //! filter covers the ids of all its records. So a retry or a correction reads about one chunk.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::StoreError;
@@ -26,11 +27,11 @@ fn passes_filter(run: &Run, fingerprint: Fingerprint) -> bool {
     (run.filter.read().as_ref()).is_none_or(|filter| filter.may_contain(fingerprint))
 }
 
-/// Whether any of `runs` may have rows of an id's record. Does not read the disk.
-pub(super) fn may_have(runs: &[Arc<Run>], tenant: &TenantName, hash: ItemHash) -> bool {
-    let fingerprint = fingerprint(&GroupName::of_reading_ids(tenant.tenant()), hash);
-    runs.iter()
-        .any(|run| run.has_chunks && passes_filter(run, fingerprint))
+/// Whether any of `runs` may have rows of the record of any id. Does not read the disk.
+pub(super) fn may_have(runs: &[Arc<Run>], tenant: &TenantName, ids: &BTreeSet<ItemHash>) -> bool {
+    let group = GroupName::of_reading_ids(tenant.tenant());
+    let mut fingerprints = ids.iter().map(|hash| fingerprint(&group, *hash));
+    fingerprints.any(|id| (runs.iter()).any(|run| run.has_chunks && passes_filter(run, id)))
 }
 
 /// See the module documentation. Lookups in ascending order read each chunk once.

@@ -19,12 +19,14 @@
 //! an ingest uses temporary runs (`spill`). Flushes and compactions use `merge` and `write`. A
 //! query (`answer`) either merges lines into a page (`list`), or scans the columns that it needs
 //! without merging (`query`, `scanner`, `live`) and computes a measure (`aggregate`, `distinct`)
-//! for each tenant of a `page`. Cached `rollups` stand for the runs that were read before.
+//! for each tenant of a `page`. With a [running total](super::totals), a query scans only its
+//! `edges`, and answers from a `view`.
 
 mod aggregate;
 pub(crate) mod answer;
 pub(crate) mod chunk_writer;
 mod distinct;
+mod edges;
 mod expired_shapes;
 pub(crate) mod facts;
 mod groups;
@@ -35,9 +37,9 @@ pub(crate) mod merge;
 pub(crate) mod page;
 mod query;
 pub(crate) mod records;
-mod rollups;
 mod scanner;
 pub(crate) mod spill;
 pub(crate) mod staged;
+mod view;
 pub(crate) mod work;
 pub(crate) mod write;

@@ -4,12 +4,15 @@
 //! has no gap. A tenant gets the room that was left when it was claimed, and the page is cut to its
 //! limits at the end.
 
+use std::collections::BTreeMap;
+
 use parking_lot::Mutex;
 
-use super::rollups::Planner;
+use super::edges::Snapshot;
 use super::scanner::Scanner;
 use super::work::Stop;
 use super::{aggregate, distinct};
+use crate::disk::totals::{Lease, Need};
 use crate::util::threads::on_threads;
 use headcount_model::{DISTINCT_PAIRS_MAX, Fit, MeterPage, MeterPageQuery, PageEnd, TenantName};
 
@@ -27,9 +30,16 @@ static PARALLEL: Mutex<()> = Mutex::new(());
 /// A tenant of a page.
 pub(super) struct Listed {
     pub(super) tenant: TenantName,
-    /// Whether the tenant has so few lines of the meter that looking for rollups and summaries
+    /// Whether the tenant has so few lines of the meter that a running total and summaries
     /// would cost more than the scan.
     pub(super) is_small: bool,
+}
+
+/// The running totals of a page's tenants.
+pub(super) struct Cached<'r> {
+    pub(super) snapshot: Snapshot<'r>,
+    pub(super) need: Need<'r>,
+    pub(super) leases: &'r BTreeMap<TenantName, Lease>,
 }
 
 /// The page so far.
@@ -64,7 +74,8 @@ impl Progress {
 }
 
 fn read_claimed(
-    (scanner, planner): &mut (Scanner<'_>, Option<Planner<'_>>),
+    scanner: &mut Scanner<'_>,
+    cached: Option<&Cached<'_>>,
     tenants: &[Listed],
     progress: &Mutex<Progress>,
 ) -> Result<(), Stop> {
@@ -75,16 +86,27 @@ fn read_claimed(
         let after = asked.after.as_ref().filter(|end| end.tenant == *tenant);
         let after = after.and_then(|end| end.group.clone());
         scanner.expects_few = *is_small;
-        let plan = planner
-            .as_mut()
-            .filter(|_| !is_small)
-            .map(|planner| planner.plan(tenant));
-        let plan = plan.transpose()?.unwrap_or_default();
-        let mut cells = aggregate::read(scanner, tenant, &plan, after, groups_max)?;
-        let fit = distinct::collect(scanner, tenant, &plan, &mut cells, members_max)?;
-        if let Some(planner) = planner.as_ref().filter(|_| fit == Fit::All) {
-            planner.finish(plan);
+        let mut found = None;
+        if let Some(cached) = cached
+            && let Some(lease) = cached.leases.get(tenant)
+        {
+            let (snapshot, period) = (cached.snapshot, |_| cached.need.period.clone());
+            snapshot.read((tenant, lease), period, |_, view| {
+                let room = (groups_max, members_max);
+                found = Some(view.page(asked, after.as_ref(), room, snapshot.work)?);
+                Ok(())
+            })?;
         }
+        let (cells, fit) = if let Some(found) = found {
+            found
+        } else {
+            let mut cells = aggregate::read(scanner, tenant, after, groups_max)?;
+            let fit = distinct::collect(scanner, tenant, &mut cells, members_max)?;
+            if let Some(cached) = cached.filter(|_| fit == Fit::All && !is_small) {
+                cached.snapshot.cache.note_scan(tenant, &cached.need);
+            }
+            (cells, fit)
+        };
         let mut progress = progress.lock();
         progress.groups += cells.groups.len();
         progress.members += cells.values.members().len();
@@ -101,7 +123,8 @@ pub(super) fn read<'r>(
     asked: &MeterPageQuery,
     (tenants, end): (&[Listed], Option<PageEnd>),
     threads: usize,
-    readers: impl Fn() -> (Scanner<'r>, Option<Planner<'r>>) + Sync,
+    cached: Option<&Cached<'_>>,
+    scanner: impl Fn() -> Scanner<'r> + Sync,
 ) -> Result<MeterPage, Stop> {
     let progress = Mutex::new(Progress::default());
     // Small tenants share their blocks, which each thread would read again.
@@ -110,7 +133,7 @@ pub(super) fn read<'r>(
         .then(|| PARALLEL.try_lock())
         .flatten();
     on_threads(parallel.as_ref().map_or(0, |_| threads), || {
-        let read = read_claimed(&mut readers(), tenants, &progress);
+        let read = read_claimed(&mut scanner(), cached, tenants, &progress);
         read.inspect_err(|_| progress.lock().has_stopped = true)
     })?;
     let Progress {

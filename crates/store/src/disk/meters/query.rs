@@ -31,7 +31,12 @@ pub(super) struct Query<'q> {
 
 impl<'q> Query<'q> {
     pub(super) fn new(asked: &'q MeterPageQuery) -> Self {
-        let (boundaries_ms, mut names) = (asked.boundaries_ms(), Vec::new());
+        Self::between(asked, asked.boundaries_ms())
+    }
+
+    /// A query with other buckets than `asked` has.
+    pub(super) fn between(asked: &'q MeterPageQuery, boundaries_ms: Vec<u64>) -> Self {
+        let mut names = Vec::new();
         let mut column = |name: &'q String| {
             names
                 .iter()

@@ -13,7 +13,6 @@ use crate::disk::chunk::projection::{Projection, Wanted};
 use crate::disk::chunk::summary::{STRETCH_LINES_MIN, Stretch};
 use crate::disk::chunk::{Chunk, Kind, SortKey};
 use crate::disk::memtable::excerpt::{CHUNK_ROWS, Excerpt, LineChunk, TenantChunks};
-use crate::disk::rollup::cache::Source;
 use crate::disk::run::Run;
 use crate::disk::run::chunk_reader::ChunkReader;
 use headcount_model::{Decimal, Order, TenantName};
@@ -41,17 +40,11 @@ struct RunReaders<'r> {
     lines: ChunkReader<'r, Wanted<'r>>,
 }
 
-impl RunReaders<'_> {
-    fn source(&self) -> Source {
-        Source::Run(self.lines.run.number)
-    }
-}
-
 /// See the module documentation. It is cheapest if the tenants ascend.
 pub(super) struct Scanner<'r> {
     pub(super) query: &'r Query<'r>,
     work: &'r Work<'r>,
-    pub(super) memory: &'r [Excerpt],
+    memory: &'r [Excerpt],
     runs: Vec<RunReaders<'r>>,
     merge: ChunkMerge<'r>,
     /// Whether the next tenant probably has too few lines for summaries.
@@ -118,63 +111,6 @@ impl<'r> Scanner<'r> {
         self.runs.iter_mut().try_for_each(|run| pass.read_run(run))
     }
 
-    /// Like a scan of the whole period, but skips the `covered` times of these sources. The chunks
-    /// of one memtable must ascend.
-    pub(super) fn scan_except(
-        &mut self,
-        tenant: &TenantName,
-        covered: &[(Source, Range<u64>)],
-        access: Access,
-        visit: Visit<'_>,
-    ) -> Result<(), Stop> {
-        let (period, access): (_, Choose<'_>) = (&self.query.times_ms, &|_, _| access);
-        let around = |skipped: &Range<u64>| [period.start..skipped.start, skipped.end..period.end];
-        let mut pass = self.pass(tenant, period, access, visit);
-        pass.read_few(self.memory)?;
-        for own in in_memory(self.memory, tenant) {
-            let mut next = 0;
-            for (source, skipped) in covered {
-                if let Source::Chunks(id, chunks) = source
-                    && *id == own.lines_id
-                {
-                    pass.read_chunks(&own.lines[next..chunks.start], period)?;
-                    for times in around(skipped) {
-                        pass.read_chunks(&own.lines[chunks.clone()], &times)?;
-                    }
-                    next = chunks.end;
-                }
-            }
-            pass.read_chunks(&own.lines[next..], period)?;
-        }
-        for run in &mut self.runs {
-            let skipped = covered.iter().find(|(source, _)| *source == run.source());
-            for times in around(skipped.map_or(&(period.end..period.end), |(_, times)| times)) {
-                pass.times = times;
-                pass.read_run(run)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Scans one source, through its summaries where they fit.
-    pub(super) fn scan_source(
-        &mut self,
-        source: &Source,
-        tenant: &TenantName,
-        times: &Range<u64>,
-        visit: Visit<'_>,
-    ) -> Result<(), Stop> {
-        let mut pass = self.pass(tenant, times, &|_, _| Access::Summary, visit);
-        match source {
-            Source::Run(_) => (self.runs.iter_mut())
-                .filter(|run| run.source() == *source)
-                .try_for_each(|run| pass.read_run(run)),
-            Source::Chunks(id, chunks) => in_memory(self.memory, tenant)
-                .filter(|own| own.lines_id == *id)
-                .try_for_each(|own| pass.read_chunks(&own.lines[chunks.clone()], times)),
-        }
-    }
-
     /// Visits the lines that are left after a merge. That is several times slower than a scan,
     /// because it decodes all columns and hashes the ids.
     pub(super) fn merge(
@@ -202,7 +138,7 @@ impl<'r> Scanner<'r> {
 }
 
 /// A tenant's chunks in each memtable that has any.
-pub(super) fn in_memory<'m>(
+fn in_memory<'m>(
     memory: &'m [Excerpt],
     tenant: &TenantName,
 ) -> impl Iterator<Item = &'m TenantChunks> {
@@ -237,7 +173,7 @@ impl Pass<'_> {
         self.visit_rows(&lines, self.query.rows_within(&lines, times))
     }
 
-    /// Visits the lines in memory that are in no chunk, and so in no rollup.
+    /// Visits the lines in memory that are in no chunk.
     fn read_few(&mut self, memory: &[Excerpt]) -> Result<(), Stop> {
         let (tenant, times) = (self.tenant, self.times.clone());
         let mut chunks = memory.iter().filter_map(|from| from.few_lines(tenant));
@@ -286,6 +222,10 @@ impl Pass<'_> {
     fn read_memory(&mut self, LineChunk { lines, summary, .. }: &LineChunk) -> Result<(), Stop> {
         let period = &self.times.clone();
         let Some(summary) = summary else {
+            // The edge of a rolling window is far from the newest lines.
+            if !lines.rows().any(|row| period.contains(&row.time_ms)) {
+                return Ok(());
+            }
             return self.read_chunk(lines, period);
         };
         let [first, end] = [period.start, period.end]

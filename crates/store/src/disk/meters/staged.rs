@@ -157,6 +157,10 @@ impl StagedReadings {
         });
     }
 
+    pub(crate) fn changes(&self) -> &[StagedChange] {
+        &self.changes
+    }
+
     pub(crate) fn apply_to(&self, meters: &mut Meters) {
         for of_tenant in self.changes.chunk_by(|one, next| one.id().0 == next.id().0) {
             meters.apply_all(of_tenant);

@@ -3,7 +3,6 @@
 //! Invariant: the reader holds one chunk at a time. Seeks may come in any order, and are cheapest
 //! if they ascend.
 
-use std::ops::Range;
 use std::sync::Arc;
 
 use super::Run;
@@ -195,21 +194,5 @@ impl Run {
     pub(crate) fn chunk_bytes(&self) -> u64 {
         let first = self.rows.block_of(&[Section::Records as u8]);
         (self.rows.blocks() - first) * BLOCK_BYTES as u64
-    }
-
-    /// About how many blocks hold a tenant's lines within `times_ms`. Reads only the index.
-    pub(crate) fn line_blocks(&self, tenant: &TenantName, times_ms: &Range<u64>) -> u64 {
-        let mut key = Kind::Line.prefix(tenant.as_str());
-        let prefix_bytes = key.len();
-        put_sort_key(&mut key, SortKey::first_at(times_ms.start));
-        let first = self.rows.block_of(&key);
-        key.truncate(prefix_bytes);
-        if times_ms.end < self.rows.times_ms().end {
-            put_sort_key(&mut key, SortKey::first_at(times_ms.end));
-        } else {
-            // Past all pieces of the tenant's last chunk.
-            key.extend([BEYOND; 2]);
-        }
-        self.rows.block_of(&key).saturating_sub(first)
     }
 }

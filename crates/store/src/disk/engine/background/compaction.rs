@@ -294,6 +294,10 @@ impl<'m> Merge<'m> {
             Some(reopened) => show_reopened(shared, reopened, self.marks, replace),
             None => shared.change_version(replace),
         }
+        if self.reopened.is_some() {
+            // Void rows still have the texts that the purge has removed.
+            shared.totals.clear();
+        }
         drop(manifest);
         inputs.iter().for_each(|run| run.retire());
         shared.obsolete.lock().extend(inputs.iter().cloned());

@@ -6,7 +6,7 @@
 //!
 //! Lock order: `flush_turn`, manifest, state, committed state, version, keys of a memtable. The
 //! locks of the filters are taken last, or alone, and so are the locks of the count cache, of the
-//! generation and of the growth sample.
+//! running totals, of the generation and of the growth sample.
 
 mod count_cache;
 pub(crate) mod disk_space;
@@ -31,10 +31,10 @@ use crate::disk::DiskOptions;
 use crate::disk::files::generation;
 use crate::disk::files::manifest::{self, Manifest};
 use crate::disk::memtable::Memtable;
-use crate::disk::rollup::cache::RollupCache;
 use crate::disk::run::filters::{self, Filters};
 use crate::disk::run::{self, Run};
 use crate::disk::scan::cache::UsageCache;
+use crate::disk::totals::cache::TotalsCache;
 use crate::fs::dir_lock::DirLock;
 use crate::fs::vfs::{Files, TEMPORARY};
 use crate::state::checkpoint;
@@ -123,7 +123,7 @@ pub(crate) struct Shared {
     pub(crate) spare_memtable: Mutex<Option<Memtable>>,
     pub(crate) count_cache: Mutex<CountCache>,
     pub(crate) usage_cache: Mutex<UsageCache>,
-    pub(crate) rollups: Arc<RollupCache>,
+    pub(crate) totals: Arc<TotalsCache>,
     pub(crate) filters: Filters,
     /// Merged runs, which the current version lacks, until the background has removed their files.
     pub(crate) obsolete: Mutex<Vec<Arc<Run>>>,
@@ -176,9 +176,8 @@ impl Shared {
         let epochs = recovered.committed.position.file.as_ref();
         let lacks_lines = manifest.may_lack_lines() && recovered.committed.reading_ids() > 0;
         let has_unloaded = !filters::unloaded(&recovered.version.runs).is_empty();
-        let runs = recovered.version.run_numbers();
         Ok(Self {
-            rollups: Arc::new(RollupCache::new(options.rollups_bytes_max(), runs)),
+            totals: TotalsCache::new(options.totals_bytes_max()),
             conflicts: AtomicU64::new(0),
             epochs_bytes: AtomicU64::new(epochs.map_or(0, |file| file.disk_bytes())),
             hold,
@@ -298,7 +297,6 @@ impl Shared {
         let mut version = self.version.write();
         let mut next = Version::clone(&version);
         change(&mut next);
-        self.rollups.set_runs(next.run_numbers());
         let old = std::mem::replace(&mut *version, Arc::new(next));
         // Its last user frees its memtables, which no reader should wait for.
         drop(version);

@@ -37,10 +37,6 @@ impl Version {
         }
     }
 
-    pub(super) fn run_numbers(&self) -> Vec<u64> {
-        self.runs.iter().map(|run| run.number).collect()
-    }
-
     /// The memtable, and the frozen one if there is one.
     pub(crate) fn memtables(&self) -> impl Iterator<Item = &Arc<SharedMemtable>> {
         std::iter::once(&self.memtable).chain(&self.frozen)

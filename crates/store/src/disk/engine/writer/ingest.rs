@@ -288,6 +288,7 @@ impl DiskStore {
         self.check_dir()?;
         let replaced = {
             let mut shown = shared.committed.write();
+            shared.totals.clear();
             shared.change_version(|next| {
                 next.runs.extend(run);
                 next.generation += 1;

@@ -3,6 +3,8 @@
 //! Invariant: the model keeps every version as numbers and texts, and applies the rule when it is
 //! asked. It shares no code with records, lines or summaries.
 
+mod totals;
+
 use std::cmp::Reverse;
 
 use proptest::prelude::*;
@@ -330,7 +332,7 @@ impl Known {
         }
     }
 
-    /// The second read builds or uses the rollups that the first read lacked.
+    /// The second read seeds or uses the running totals that the first read lacked.
     fn check_twice(&self, stores: &[impl StoreReader], asked: &MeterPageQuery) {
         let counting = self.counting(&asked.meter).into_iter();
         let unexpired = counting.filter(|(_, _, reading, _)| reading.time_ms >= self.horizon.ms());
@@ -353,9 +355,9 @@ impl Known {
         }
     }
 
-    /// Reads what rollups can answer. The period changes rarely, so that cached rollups meet later
+    /// Reads what running totals can answer. The period changes rarely, so that they meet later
     /// commits, compactions and purges.
-    fn check_rollups(&self, stores: &[impl StoreReader], turn: usize) {
+    fn check_cached(&self, stores: &[impl StoreReader], turn: usize) {
         let [from, _, to] = self.boundaries_ms(turn / 4);
         let grouped = MeterPageQuery {
             meter: ["a", "a", "ab"][turn % 3].to_owned(),
@@ -418,10 +420,11 @@ impl Known {
                 filter: filter(at / 2),
                 after: None,
                 limits: [(1, self.page_min()), (2, 3 * self.page_min()), (9, 99)][at / 3 % 3],
+                top: None,
             };
             self.check_twice(stores, &asked);
         }
-        self.check_rollups(stores, turn);
+        self.check_cached(stores, turn);
         self.check_lists(stores, turn);
         self.check_lookups(stores);
         self.check_names(stores, self.horizon.is_none());
@@ -483,6 +486,7 @@ impl Known {
     fn check_one(&self, store: &impl Store, turn: usize) {
         let reader = store.reader();
         self.check(std::slice::from_ref(&reader), turn);
+        self.check_totals(store, turn);
         let range = TenantRange {
             prefix: String::new(),
             after: None,
@@ -514,6 +518,7 @@ fn total_between(from_ms: u64, to_ms: u64) -> MeterPageQuery {
         filter: BTreeMap::new(),
         after: None,
         limits: (9, 99),
+        top: None,
     }
 }
 
@@ -921,31 +926,6 @@ fn summaries_and_many_chunks_answer_as_the_model_does() {
 }
 
 #[test]
-fn a_rollup_is_built_by_the_second_read_serves_later_ends_and_goes_with_its_run() {
-    let options = DiskOptions {
-        memory_bytes_max: 16 << 20,
-        ..sample::options()
-    };
-    let (mut store, mut known) = (open_with(&SimFiles::new(), options), Known::default());
-    known.commit(&mut store, &many(1, 0..600, 0));
-    store.checkpoint().expect("frozen");
-    store.rest();
-    // The run also has lines after these ends.
-    for (later_ms, built) in [(0, 0), (1, 1), (400_000, 1), (400_001, 1)] {
-        let asked = MeterPageQuery {
-            filter: filter(2),
-            ..total_between(0, 3 * QUARTER_MS + later_ms)
-        };
-        assert_eq!(pages(&[store.reader()], asked.clone()), known.table(&asked));
-        assert_eq!(store.shared.rollups.built(), built);
-        known.commit(&mut store, &many(1, 0..40, 1 + later_ms % 7));
-    }
-    store.purge_readings().expect("begun");
-    store.rest();
-    assert_eq!(store.shared.rollups.built(), 0);
-}
-
-#[test]
 fn a_repeated_total_needs_no_disk_while_posts_fill_the_memtable() {
     let options = roomy_options();
     let (mut store, mut known) = (open_with(&SimFiles::new(), options), Known::default());
@@ -970,7 +950,7 @@ fn a_repeated_total_needs_no_disk_while_posts_fill_the_memtable() {
             );
             begun.add(&version.memtable.read().meters);
             let scanned = begun.finish(&version.runs, &|_| false).expect("read");
-            begun.rollups = Some(Arc::clone(&store.shared.rollups));
+            begun.lease(&store.shared.totals);
             assert_eq!(begun.finish_quickly(&version.runs), scanned);
         }
     }

@@ -1,0 +1,137 @@
+//! Scans what a [leased](Lease) running total lacks: the edges between its period and the periods
+//! of a read, or all lines if the table is new.
+//!
+//! Invariant: each line is scanned once, however many periods the read has.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::query::{Query, Row};
+use super::scanner::{Access, Scanner};
+use super::view::View;
+use super::work::{Stop, Work};
+use crate::disk::memtable::excerpt::Excerpt;
+use crate::disk::run::Run;
+use crate::disk::totals::Lease;
+use crate::disk::totals::cache::TotalsCache;
+use crate::disk::totals::table::{Table, Totals, key_of};
+use headcount_model::{MeterPageQuery, TenantName};
+
+/// A scan that collects more than this needs the cache's one permit for seeding.
+const UNRESERVED_BYTES_MAX: usize = 256 << 10;
+
+/// The two ranges that span all starts and all ends of the leased period and `periods`.
+pub(super) fn edges(lease: &Lease, periods: impl Iterator<Item = Range<u64>>) -> [Range<u64>; 2] {
+    let widen = |range: Range<u64>, to: u64| range.start.min(to)..range.end.max(to);
+    let Range { start, end } = lease.covered;
+    let [starts, ends] = periods.fold([start..start, end..end], |[starts, ends], period| {
+        [widen(starts, period.start), widen(ends, period.end)]
+    });
+    [starts.clone(), ends.start.max(starts.end)..ends.end]
+}
+
+/// The commit at which leases were taken.
+#[derive(Clone, Copy)]
+pub(super) struct Snapshot<'r> {
+    pub(super) cache: &'r TotalsCache,
+    pub(super) runs: &'r [Arc<Run>],
+    pub(super) memory: &'r [Excerpt],
+    pub(super) work: &'r Work<'r>,
+}
+
+impl Snapshot<'_> {
+    /// Passes each need of the lease to `answer`, and completes the lease's move. Answers nothing
+    /// if there is no memory for the scan.
+    pub(super) fn read(
+        self,
+        (tenant, lease): (&TenantName, &Lease),
+        period_of: impl Fn(usize) -> Range<u64>,
+        mut answer: impl FnMut(usize, View<'_>) -> Result<(), Stop>,
+    ) -> Result<(), Stop> {
+        let periods = lease.needs.iter().map(|need| period_of(*need));
+        let mut parts = match self.scan(tenant, lease, periods) {
+            Err(Stop::Overflow) => return Ok(()),
+            parts => parts?,
+        };
+        let (subject, mut covered, mut seed) = (&*lease.subject, lease.covered.clone(), None);
+        if lease.table.is_none() {
+            // The largest part becomes the table, and so is not copied.
+            parts.sort_by_key(|(_, rows)| rows.len());
+            let (times, rows) = parts.pop().unwrap_or_default();
+            (covered, seed) = (times, Some(rows.counting(subject.counted)));
+        }
+        let Some(table) = seed.as_ref().or(lease.table.as_deref()) else {
+            return Ok(());
+        };
+        let shift = |delta: &mut Table, from: &Range<u64>, to: &Range<u64>| {
+            let all = parts.iter().map(|(times, rows)| (times.start, rows));
+            for (at, rows) in all.chain(seed.as_ref().map(|rows| (covered.start, rows))) {
+                if from.contains(&at) != to.contains(&at) {
+                    delta.add_all(rows, if to.contains(&at) { 1 } else { -1 });
+                }
+            }
+        };
+        let mut delta = lease.recent.as_deref().cloned().unwrap_or_default();
+        let mut shown = covered.clone();
+        for &need in &lease.needs {
+            shift(&mut delta, &shown, &period_of(need));
+            shown = period_of(need);
+            answer(need, View::new(subject, table, &delta))?;
+        }
+        if let Some(target) = &lease.target {
+            let mut edges = Table::default();
+            shift(&mut edges, &covered, target);
+            self.cache.finish(tenant, lease, Some((seed, edges)));
+        }
+        Ok(())
+    }
+
+    /// The lines of the edges, in parts that no period's bound divides.
+    fn scan(
+        self,
+        tenant: &TenantName,
+        lease: &Lease,
+        periods: impl Iterator<Item = Range<u64>> + Clone,
+    ) -> Result<Vec<(Range<u64>, Table)>, Stop> {
+        let (edges, of) = (edges(lease, periods.clone()), &lease.subject);
+        if edges.iter().all(Range::is_empty) {
+            return Ok(Vec::new());
+        }
+        let periods = periods.chain([lease.covered.clone()]);
+        let mut cuts: Vec<_> = periods.flat_map(|it| [it.start, it.end]).collect();
+        cuts.sort_unstable();
+        cuts.dedup();
+        let parts = cuts
+            .windows(2)
+            .map(|cut| (cut[0]..cut[1], Table::default()));
+        let mut parts: Vec<_> = parts.collect();
+        let sums = MeterPageQuery::sums(&of.meter, &of.names, &of.filter);
+        let query = Query::between(&sums, cuts);
+        let mut scanner = Scanner::new(&query, self.runs, self.memory, self.work);
+        let (mut key, mut permit) = (String::new(), None);
+        for times in edges.iter().filter(|times| !times.is_empty()) {
+            scanner.scan(tenant, times, &|_, _| Access::Summary, &mut |from, rows| {
+                let (codes, bound) = query.group_codes(from, &rows);
+                let mut known = vec![(usize::MAX, 0); bound];
+                for (Row { at, bucket }, code) in rows.into_iter().zip(codes) {
+                    let (table, texts) = (&mut parts[bucket].1, query.group_of(from, at));
+                    if known[code].0 != bucket {
+                        known[code] = (bucket, table.row_of(key_of(&mut key, texts)));
+                    }
+                    let added = Totals::new(from.counts[at], from.signed_value(at));
+                    table.add_at(known[code].1, added);
+                }
+                let bytes: usize = parts.iter().map(|(_, rows)| rows.bytes()).sum();
+                if bytes > self.cache.share_bytes {
+                    self.cache.finish(tenant, lease, None);
+                    return Err(Stop::Overflow);
+                } else if bytes > UNRESERVED_BYTES_MAX && permit.is_none() {
+                    permit = Some(self.cache.seeding.try_lock().ok_or(Stop::Overflow)?);
+                }
+                Ok(())
+            })?;
+        }
+        parts.retain(|(_, rows)| rows.len() > 0);
+        Ok(parts)
+    }
+}

@@ -1,0 +1,381 @@
+//! Running totals: their answers against the model, and the work that they leave to a read.
+//!
+//! Invariant: no test measures time. A total is warm if it is right without any run or excerpt.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use super::*;
+use crate::disk::run::Run;
+use headcount_model::{LimitMeasure, Scope, TotalsOf};
+
+const ALWAYS: [u64; 2] = [0, u64::MAX];
+const HOUR_MS: u64 = 4 * QUARTER_MS;
+
+/// `filter` looks like `d=x,y e=z`.
+fn scope(measure: LimitMeasure, bounds_ms: [u64; 2], filter: &str) -> Scope {
+    let terms = filter.split(' ').filter_map(|term| term.split_once('='));
+    let terms = terms.map(|(name, all)| (name.into(), all.split(',').map(Into::into).collect()));
+    Scope::new("a".to_owned(), measure, bounds_ms, terms.collect())
+}
+
+fn sum(bounds_ms: [u64; 2], filter: &str) -> Vec<Scope> {
+    vec![scope(LimitMeasure::Sum, bounds_ms, filter)]
+}
+
+fn all_kinds(bounds_ms: [u64; 2]) -> Vec<Scope> {
+    let measures = [
+        LimitMeasure::Sum,
+        LimitMeasure::Count,
+        LimitMeasure::Distinct("d".to_owned()),
+    ];
+    let filters = ["", "d=xx", "e=", "e=x,é,1", "d=,x,7 e=,xx,1"];
+    let kinds = measures.map(|measure| filters.map(|it| scope(measure.clone(), bounds_ms, it)));
+    kinds.concat()
+}
+
+fn question(tenant: TenantName, scopes: &[Scope]) -> MeterQuestion {
+    let scopes = scopes.iter().cloned().map(Arc::new).collect();
+    MeterQuestion::Totals(TotalsOf::new(tenant, scopes, BTreeSet::new()).into())
+}
+
+/// The page that the coordinator reads for a declined total.
+fn page_of(at: usize, scope: &Scope) -> MeterPageQuery {
+    let (aggregate, name) = match &scope.measure {
+        LimitMeasure::Sum => (Aggregate::Sum, None),
+        LimitMeasure::Count => (Aggregate::Count, None),
+        LimitMeasure::Distinct(name) => (Aggregate::Distinct, Some(name.clone())),
+    };
+    MeterPageQuery {
+        tenants: vec![TenantSpan::One(tenant(at))],
+        aggregate,
+        distinct: name.map(|name| DistinctOf {
+            name,
+            members_max: 8_000,
+        }),
+        filter: scope.filter.clone(),
+        ..total_between(scope.bounds_ms[0], scope.bounds_ms[1])
+    }
+}
+
+impl Known {
+    fn totals(&self, at: usize, scopes: &[Scope]) -> Vec<Option<Decimal>> {
+        let all = self.counting("a");
+        let total = |scope: &Scope| {
+            let [from, to] = scope.bounds_ms;
+            let own = all.iter().filter(|(its, _, reading, _)| {
+                *its == at
+                    && (from..to).contains(&reading.time_ms)
+                    && passes(reading, &scope.filter)
+            });
+            (from >= self.horizon.ms()).then(|| match &scope.measure {
+                LimitMeasure::Sum => amount(own.map(|(.., value)| value).sum()),
+                LimitMeasure::Count => (own.count() as i64).into(),
+                LimitMeasure::Distinct(name) => {
+                    let texts = own.map(|(_, _, reading, _)| dimension(reading, name));
+                    let texts: BTreeSet<_> = texts.filter(|text| !text.is_empty()).collect();
+                    (texts.len() as i64).into()
+                }
+            })
+        };
+        scopes.iter().map(total).collect()
+    }
+
+    /// Reads totals as a spend does, and returns how many the store declined.
+    fn spend(&self, store: &impl Store, at: usize, scopes: &[Scope]) -> usize {
+        let (reader, mut declined) = (store.reader(), 0);
+        let pending = reader.meters(&reader.committed(), &question(tenant(at), scopes));
+        let mut found = pending
+            .finish()
+            .and_then(|scan| scan.finish())
+            .expect("read")
+            .totals;
+        for (total, scope) in found.iter_mut().zip(scopes) {
+            if total.is_none() && scope.bounds_ms[0] >= self.horizon.ms() {
+                let page = pages(&[store.reader()], page_of(at, scope));
+                *total = page
+                    .values()
+                    .next()
+                    .map_or(Some(Decimal::ZERO), |row| row[2]);
+                declined += 1;
+            }
+        }
+        assert_eq!(found, self.totals(at, scopes), "{scopes:?}");
+        declined
+    }
+
+    /// The near periods have their bounds on both sides of the times of readings.
+    pub(super) fn check_totals(&self, store: &impl Store, turn: usize) {
+        let near = |ms| [449_999 + ms, 3 * QUARTER_MS + (ms + turn as u64 / 2) % 2];
+        let periods = [
+            near(turn as u64 % 2),
+            near(1),
+            [self.horizon.ms(), u64::MAX],
+            [u64::MAX, 0],
+        ];
+        let scopes = periods.map(all_kinds).concat();
+        for at in [1, 2] {
+            self.spend(store, at, &scopes);
+        }
+        self.check_twice(&[store.reader()], &page_of(1, &scopes[30 + turn * 4 % 15]));
+    }
+
+    fn is_warm(&self, store: &DiskStore, at: usize, scopes: &[Scope]) -> bool {
+        let (mut pending, runs) = (
+            leased(store, question(tenant(at), scopes)),
+            &store.shared.version().runs,
+        );
+        pending.add(&store.shared.version().memtable.read().meters);
+        let is_warm = !pending.has_edges();
+        is_warm && pending.finish_quickly(runs).map(|it| it.totals) == Some(self.totals(at, scopes))
+    }
+}
+
+fn leased(store: &DiskStore, question: MeterQuestion) -> Begun {
+    let mut pending = Begun::new(question, &store.reader().committed());
+    pending.lease(&store.shared.totals);
+    pending
+}
+
+/// A read of tenant 1 that has taken its snapshot.
+struct Paused(Begun, Vec<Arc<Run>>);
+
+impl Paused {
+    fn new(store: &DiskStore, scopes: &[Scope]) -> Self {
+        let (mut pending, version) = (
+            leased(store, question(tenant(1), scopes)),
+            store.shared.version(),
+        );
+        (version.memtables()).for_each(|memtable| pending.add(&memtable.read().meters));
+        Self(pending, version.runs.clone())
+    }
+
+    /// The totals, and about how many rows were read.
+    fn finish(self) -> (Vec<Option<Decimal>>, u64) {
+        let rows = AtomicU64::new(0);
+        let found = self.0.finish(&self.1, &|read| {
+            rows.store(read, Ordering::Relaxed);
+            false
+        });
+        (
+            found.expect("read").expect("whole").totals,
+            rows.into_inner(),
+        )
+    }
+}
+
+fn store_of(memory_bytes_max: usize) -> (DiskStore, Known) {
+    let options = DiskOptions {
+        memory_bytes_max,
+        ..roomy_options()
+    };
+    (open_with(&SimFiles::new(), options), Known::default())
+}
+
+fn flush(store: &mut DiskStore) {
+    store.checkpoint().expect("frozen");
+    store.settle().expect("settled");
+}
+
+/// One reading a minute, each of a new user.
+fn users(at: usize, ids: Range<u32>) -> Vec<Post> {
+    let post = |id: u32| {
+        let mut made = reading(0, &[("a", 1 + i64::from(id % 9))])?;
+        (made.time_ms, made.dimensions[0].1) = (u64::from(id) * 60_000, id.to_string());
+        Some(made)
+    };
+    ids.map(|id| (at, id..id + 1, post(id))).collect()
+}
+
+#[test]
+fn totals_stay_warm_across_corrections_flushes_and_compactions() {
+    let ((mut store, mut known), scopes) = (store_of(16 << 20), all_kinds([7, HOUR_MS + 23]));
+    assert_eq!(known.spend(&store, 2, &scopes), 0);
+    known.commit(&mut store, &many(2, 0..300, 0));
+    assert!(!known.is_warm(&store, 2, &scopes));
+    assert_eq!(known.spend(&store, 2, &scopes), 0);
+    for round in 1..9 {
+        known.commit(
+            &mut store,
+            &many(2, 200 * round..200 * round + 300, round.into()),
+        );
+        known.commit(&mut store, &[(2, 90 * round..100 * round, None)]);
+        flush(&mut store);
+        assert!(known.is_warm(&store, 2, &scopes));
+    }
+    assert!(store.shared.version().runs.len() < 8);
+}
+
+#[test]
+fn commits_during_a_seeding_or_a_move_count_once() {
+    let (mut store, mut known) = store_of(16 << 20);
+    known.commit(&mut store, &many(1, 0..300, 0));
+    for round in 0..3 {
+        let scopes = all_kinds([0, HOUR_MS].map(|ms| ms + round * QUARTER_MS));
+        let (first, before) = (Paused::new(&store, &scopes), known.totals(1, &scopes));
+        known.commit(&mut store, &many(1, 100..400, 1 + round));
+        assert_eq!(known.spend(&store, 1, &scopes) > 0, round == 0);
+        assert_eq!(first.finish().0, before);
+        assert!(known.is_warm(&store, 1, &scopes));
+    }
+}
+
+#[test]
+fn a_corrected_amount_counts_while_a_read_uses_the_table() {
+    let ((mut store, mut known), scopes) = (store_of(16 << 20), sum(ALWAYS, ""));
+    known.commit(&mut store, &[(1, 0..1, reading(0, &[("a", 7)]))]);
+    known.spend(&store, 1, &scopes);
+    let earlier = Paused::new(&store, &scopes);
+    known.commit(&mut store, &[(1, 0..1, reading(1, &[("a", 5)]))]);
+    assert!(known.is_warm(&store, 1, &scopes));
+    assert_eq!(earlier.finish().0, [Some(amount(7))]);
+    assert!(known.is_warm(&store, 1, &scopes));
+}
+
+#[test]
+fn a_seeding_that_gives_up_or_misses_a_catch_up_leaves_no_table() {
+    let ((mut store, mut known), scopes) = (store_of(16 << 20), sum(ALWAYS, "d=7,2001"));
+    known.commit(&mut store, &users(1, 0..2_000));
+    assert_eq!(
+        Paused::new(&store, &scopes)
+            .0
+            .finish(&[], &|_| true)
+            .expect("read"),
+        None
+    );
+    let (stale, before) = (Paused::new(&store, &scopes), known.totals(1, &scopes));
+    let mut other = open(&SimFiles::new());
+    known.commit(&mut other, &users(1, 2_000..2_002));
+    ingest_snapshot(&mut store, &other.reader());
+    let fresh = Paused::new(&store, &scopes);
+    assert_eq!(stale.finish().0, before);
+    assert_eq!(fresh.finish().0, known.totals(1, &scopes));
+    assert!(known.is_warm(&store, 1, &scopes));
+}
+
+/// All users together would exceed the tenant's share.
+#[test]
+fn a_window_that_rolls_for_days_scans_only_its_edge() {
+    let (mut store, mut known) = store_of(2 << 20);
+    known.commit(&mut store, &users(1, 0..1_440));
+    for hour in 0..120 {
+        known.commit(&mut store, &users(1, 1_440 + 60 * hour..1_500 + 60 * hour));
+        let from = |ms| [u64::from(hour) * HOUR_MS + ms, u64::MAX];
+        let scopes = [0, 1, 2].map(|ms| scope(LimitMeasure::Distinct("d".into()), from(ms), ""));
+        let (found, rows) = Paused::new(&store, &scopes).finish();
+        assert_eq!(found, [1_500, 1_499, 1_499].map(|users| Some(users.into())));
+        assert_eq!(rows > 0, hour == 0, "{rows} rows in hour {hour}");
+    }
+}
+
+#[test]
+fn neither_a_period_per_user_nor_an_oversized_table_evicts_others() {
+    for (count, step_ms) in [(300, 26 * HOUR_MS), (2_500, 0)] {
+        let ((mut store, mut known), plain) = (store_of(512 << 10), sum(ALWAYS, ""));
+        known.commit(&mut store, &[users(1, 0..count), users(2, 0..200)].concat());
+        known.spend(&store, 1, &plain);
+        known.spend(&store, 2, &sum(ALWAYS, "d=7"));
+        let own = |user| sum([0, 99 * HOUR_MS + user * step_ms], &format!("d={user}"));
+        let declined: usize = (0..200)
+            .map(|user| known.spend(&store, 1, &own(user)))
+            .sum();
+        assert!(declined >= 197, "{declined}");
+        assert_eq!(Paused::new(&store, &own(200)).finish(), (vec![None], 0));
+        assert!(known.is_warm(&store, 1, &plain));
+        assert!(known.is_warm(&store, 2, &sum(ALWAYS, "d=8")));
+    }
+}
+
+#[test]
+fn commits_drop_a_table_that_outgrows_its_share_or_is_not_read() {
+    let (mut store, mut known) = store_of(512 << 10);
+    let (plain, by_user) = (sum(ALWAYS, ""), sum(ALWAYS, "d=7"));
+    known.commit(&mut store, &users(1, 0..9));
+    known.spend(&store, 1, &[&plain[..], &by_user].concat());
+    known.commit(&mut store, &users(1, 9..2_000));
+    assert!(known.is_warm(&store, 1, &plain) && !known.is_warm(&store, 1, &by_user));
+    known.commit(&mut store, &users(1, 2_000..7_001));
+    assert!(!known.is_warm(&store, 1, &plain));
+}
+
+/// A twentieth of the default memory, of 200,000 pairs of user and model, and of 20,000 tenants.
+#[test]
+fn a_large_table_and_many_tenants_fit_and_the_oldest_tenants_are_evicted() {
+    let ((mut store, mut known), pair) = (
+        store_of((128 << 20) / 20),
+        sum(ALWAYS, "d=7 e=a-model-s-name"),
+    );
+    let mut posts = users(1, 0..10_000);
+    for reading in posts.iter_mut().flat_map(|post| &mut post.2) {
+        reading
+            .dimensions
+            .push(("e".into(), "a-model-s-name".into()));
+    }
+    known.commit(&mut store, &posts);
+    known.spend(&store, 1, &pair);
+    let small = |at| {
+        question(
+            TenantName::new(&format!("t{at}")).expect("valid"),
+            &sum(ALWAYS, ""),
+        )
+    };
+    for round in 0..4 {
+        (1_000 * round..1_000 * (round + 1)).for_each(|at| _ = ask(&[store.reader()], &small(at)));
+        assert!(known.is_warm(&store, 1, &pair));
+        assert!(!leased(&store, small(1_000 * round)).has_edges());
+    }
+    assert!(leased(&store, small(1)).has_edges());
+}
+
+#[test]
+fn a_turn_gets_its_ids_with_its_totals_on_the_calling_thread() {
+    let ((mut store, mut known), scopes) = (store_of(16 << 20), sum(ALWAYS, ""));
+    known.commit(&mut store, &users(1, 0..9));
+    known.spend(&store, 1, &scopes);
+    let ids: BTreeSet<_> = (7..71).map(hash).collect();
+    let mut expected = ask(
+        &[store.reader()],
+        &MeterQuestion::ById(tenant(1), ids.clone()),
+    );
+    expected.totals = known.totals(1, &scopes);
+    let turn = TotalsOf::new(tenant(1), vec![scopes[0].clone().into()], ids);
+    let mut pending = leased(&store, MeterQuestion::Totals(turn.into()));
+    pending.add(&store.shared.version().memtable.read().meters);
+    assert_eq!(
+        (expected.by_id.len(), pending.finish_quickly(&[])),
+        (2, Some(expected))
+    );
+}
+
+#[test]
+fn a_ranking_in_the_store_has_the_greatest_groups_with_ties_in_key_order() {
+    let (mut store, mut known) = store_of(16 << 20);
+    let query = MeterPageQuery {
+        by: vec!["d".to_owned()],
+        limits: (1, 10_000),
+        top: Some(3),
+        ..page_of(1, &sum(ALWAYS, "")[0])
+    };
+    for (posts, winners) in [
+        (users(1, 0..40), "17 26 35"),
+        (vec![(1, 26..27, None)], "17 35 8"),
+    ] {
+        known.commit(&mut store, &posts);
+        let mut expected = known.table(&query);
+        expected.retain(|(_, key), _| {
+            key.iter()
+                .all(|key| winners.split(' ').any(|it| it == key[0]))
+        });
+        assert_eq!(pages(&[store.reader()], query.clone()), expected);
+    }
+}
+
+#[test]
+fn scans_and_tables_hash_short_and_long_values_alike() {
+    let (mut store, mut known) = store_of(16 << 20);
+    let posts = (0..40).map(|id| (1, id..id + 1, reading(u64::from(id / 2), &[("a", 1)])));
+    known.commit(&mut store, &posts.collect::<Vec<_>>());
+    let query = page_of(1, &scope(LimitMeasure::Distinct("d".into()), ALWAYS, "")).into();
+    let [scanned, cached] = [(); 2].map(|()| ask(&[store.reader()], &query).page);
+    assert_eq!(scanned.tenants[&tenant(1)].values.members().len(), 20);
+    assert_eq!(scanned, cached);
+}

@@ -1,0 +1,238 @@
+//! The running totals of a store: which tables are admitted, and which are evicted.
+//!
+//! Invariant: the entries stay within the cache's limit, and a tenant's tables within half of it.
+//! Leases are taken and commits are added under the lock of the committed state.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use metrics::Counter;
+use parking_lot::Mutex;
+
+use super::entry::{BACKOFF_SCANS_MAX, Entry};
+use super::table::Table;
+use super::{Lease, Need};
+use crate::disk::chunk::record::StagedChange;
+use headcount_model::{ErasedTenants, MeterPageQuery, TenantName};
+use headcount_telemetry::{self as telemetry, GaugeShare};
+
+/// The least and the greatest share of a tenant. Offsets in a table have 32 bits.
+const SHARE_BYTES: [usize; 2] = [64 << 10, 2 << 30];
+/// The most entries of a tenant. Entries without a table displace at most a quarter of them.
+const ENTRIES_MAX: usize = 64;
+/// Beyond this many overlapping periods, as with a period per user, a period must recur in
+/// [`CROWDED_SCANS`] scans to get a table.
+const OVERLAPS_MAX: usize = 3;
+const CROWDED_SCANS: u32 = 8;
+/// An unread table is dropped after this many changes, or later if seeding would cost more.
+const UNREAD_MIN: i64 = if cfg!(test) { 5_000 } else { 1 << 20 };
+
+/// The entry that is nearest to a need. If there is none and `creates`, a new entry.
+fn find<'e>(own: &'e mut Vec<Entry>, need: &Need<'_>, creates: bool) -> Option<&'e mut Entry> {
+    let rank = |at: usize| Some((own[at].distance(need)?, !own[at].is_active(), at));
+    if let Some((.., at)) = (0..own.len()).filter_map(rank).min() {
+        return own.get_mut(at);
+    } else if !creates {
+        return None;
+    } else if own.len() >= ENTRIES_MAX {
+        let spares_tables = own.iter().filter(|it| !it.is_active()).count() >= ENTRIES_MAX / 4;
+        let rank = |at: &usize| (spares_tables && own[*at].is_active(), own[*at].used);
+        own.remove((0..own.len()).min_by_key(rank)?);
+    }
+    let alike = own.iter().filter(|it| need.is_served_by(&it.subject));
+    let (start, end) = (need.period.start, need.period.end);
+    let overlaps = alike.filter(|it| it.period.start < end && start < it.period.end);
+    let filters = own.iter().filter(|it| !it.subject.filter.is_empty());
+    let has_many_filters = need.fixed().next().is_some() && filters.count() >= ENTRIES_MAX / 2;
+    let scans = CROWDED_SCANS * u32::from(has_many_filters || overlaps.count() >= OVERLAPS_MAX);
+    own.reserve_exact(1);
+    own.push(Entry::new(need, scans));
+    own.last_mut()
+}
+
+fn bytes_of(own: &[Entry]) -> usize {
+    own.iter().map(Entry::bytes).sum()
+}
+
+struct State {
+    tenants: BTreeMap<TenantName, Vec<Entry>>,
+    clock: u64,
+    bytes: usize,
+    share_bytes: usize,
+    gauge: GaugeShare,
+}
+
+impl State {
+    /// Edits a tenant's entries at a new time of the clock, and then enforces the limits.
+    fn edit(&mut self, tenant: &TenantName, edit: impl FnOnce(&mut Vec<Entry>, u64)) {
+        let own = self.tenants.entry(tenant.clone()).or_default();
+        let large_bytes = self.share_bytes / ENTRIES_MAX;
+        let is_large = |entry: &Entry| entry.is_active() && entry.bytes() > large_bytes;
+        (self.bytes, self.clock) = (self.bytes - bytes_of(own), self.clock + 1);
+        edit(own, self.clock);
+        let rank = |it: &Entry| (it.bytes() <= self.share_bytes, !is_large(it), it.used);
+        while bytes_of(own) > self.share_bytes {
+            match (0..own.len()).min_by_key(|at| rank(&own[*at])) {
+                Some(at) if is_large(&own[at]) => own[at].evict(),
+                at => _ = own.remove(at.unwrap_or(0)),
+            }
+        }
+        self.bytes += bytes_of(own);
+        if own.is_empty() {
+            self.tenants.remove(tenant);
+        }
+        if self.bytes > 2 * self.share_bytes {
+            self.evict_oldest(is_large);
+        }
+        self.gauge.set(self.bytes as f64);
+    }
+
+    /// Leaves a sixteenth of the cache free, so that this is rare. A large table leaves its entry
+    /// behind, which delays its return.
+    fn evict_oldest(&mut self, is_large: impl Fn(&Entry) -> bool) {
+        let mut all: Vec<_> = self.tenants.values_mut().flatten().collect();
+        all.sort_by_key(|entry| entry.used);
+        for entry in all {
+            if self.bytes <= self.share_bytes / 8 * 15 {
+                break;
+            }
+            (self.bytes, entry.used) = (self.bytes - entry.bytes(), 0);
+            if is_large(entry) {
+                entry.evict();
+                (self.bytes, entry.used) = (self.bytes + entry.bytes(), self.clock);
+            }
+        }
+        self.tenants.retain(|_, own| {
+            own.retain(|entry| entry.used > 0);
+            own.shrink_to_fit();
+            !own.is_empty()
+        });
+    }
+}
+
+/// An LRU cache of running totals.
+pub(crate) struct TotalsCache {
+    /// The limit of a tenant, and of the one large table that is being seeded.
+    pub(crate) share_bytes: usize,
+    pub(crate) seeding: Mutex<()>,
+    state: Mutex<State>,
+    /// The misses and the hits.
+    lookups: [Counter; 2],
+}
+
+impl TotalsCache {
+    pub(crate) fn new(bytes_max: usize) -> Arc<Self> {
+        let lookups = |result| metrics::counter!(telemetry::ROLLUP_LOOKUPS, "result" => result);
+        let share_bytes = (bytes_max / 2).clamp(SHARE_BYTES[0], SHARE_BYTES[1]);
+        Arc::new(Self {
+            share_bytes,
+            seeding: Mutex::new(()),
+            state: Mutex::new(State {
+                tenants: BTreeMap::new(),
+                clock: 0,
+                bytes: 0,
+                share_bytes,
+                gauge: GaugeShare::of(telemetry::ROLLUP_BYTES),
+            }),
+            lookups: ["miss", "hit"].map(lookups),
+        })
+    }
+
+    /// Leases the entries for numbered needs. An eager read seeds tables that no scan has missed.
+    pub(crate) fn lease<'q>(
+        &self,
+        tenant: &TenantName,
+        needs: impl IntoIterator<Item = (usize, Need<'q>)>,
+        is_eager: bool,
+    ) -> Vec<Lease> {
+        let mut leases = Vec::<Lease>::new();
+        self.state.lock().edit(tenant, |own, now| {
+            for (at, need) in needs {
+                let entry = find(own, &need, is_eager);
+                let is_hit = entry.as_ref().is_some_and(|entry| entry.table.is_some());
+                self.lookups[usize::from(is_hit)].increment(1);
+                let Some(entry) = entry else { continue };
+                (entry.used, entry.unread) = (now, 0);
+                match (leases.iter_mut()).find(|it| Arc::ptr_eq(&it.subject, &entry.subject)) {
+                    Some(lease) => lease.needs.push(at),
+                    None => leases.extend(entry.lease(&need.period, at)),
+                }
+            }
+        });
+        leases
+    }
+
+    /// The first tenants of a page that have an entry for `need`.
+    pub(crate) fn tenants(&self, query: &MeterPageQuery, need: &Need<'_>) -> Vec<TenantName> {
+        let state = self.state.lock();
+        let all = query.tenants.iter().flat_map(|span| {
+            let from = (Bound::Included(query.start_in(span)), Bound::Unbounded);
+            (state.tenants.range::<str, _>(from)).take_while(|(name, _)| span.has(name.as_str()))
+        });
+        let found = all.filter(|(_, own)| own.iter().any(|it| it.distance(need).is_some()));
+        (found.take(query.limits().0).map(|(name, _)| name.clone())).collect()
+    }
+
+    /// Records a whole scan that a table would have saved.
+    pub(crate) fn note_scan(&self, tenant: &TenantName, need: &Need<'_>) {
+        self.state.lock().edit(tenant, |own, now| {
+            if let Some(entry) = find(own, need, true).filter(|entry| !entry.is_active()) {
+                (entry.used, entry.scans_left) = (now, entry.scans_left.saturating_sub(1));
+                entry.period = need.period.clone();
+            }
+        });
+    }
+
+    /// Ends a lease's move with its seed and its edges; `None` if they exceeded a tenant's share.
+    pub(crate) fn finish(
+        &self,
+        of: &TenantName,
+        lease: &Lease,
+        by: Option<(Option<Table>, Table)>,
+    ) {
+        let Some(target) = &lease.target else { return };
+        self.state.lock().edit(of, |own, now| {
+            let entry = (own.iter_mut()).find(|it| Arc::ptr_eq(&it.subject, &lease.subject));
+            let Some(entry) = entry else { return };
+            entry.used = now;
+            if let Some((seed, edges)) = by {
+                return entry.arrive(target, seed, edges);
+            }
+            entry.backoff_scans = BACKOFF_SCANS_MAX;
+            entry.evict();
+        });
+    }
+
+    /// Adds the lines of a commit, and drops the tenants that the commit erases.
+    pub(crate) fn commit(&self, changes: &[StagedChange], erased: &ErasedTenants) {
+        let (mut state, mut key) = (self.state.lock(), String::new());
+        let changes = if state.bytes > 0 { changes } else { &[] };
+        for changes in changes.chunk_by(|one, next| one.id().0 == next.id().0) {
+            let (tenant, _) = changes[0].id();
+            if !(state.tenants.get(tenant)).is_some_and(|own| own.iter().any(Entry::is_active)) {
+                continue;
+            }
+            state.edit(tenant, |own, _| {
+                own.retain_mut(|entry| {
+                    entry.unread += changes.len() as i64;
+                    let lines = entry.table.as_ref().map_or(0, |table| table.all.count);
+                    entry.unread <= UNREAD_MIN.max(lines / 2)
+                });
+                for change in changes {
+                    change.each_line(|line, sign| {
+                        own.iter_mut().for_each(|it| it.add(line, sign, &mut key));
+                    });
+                }
+            });
+        }
+        (erased.iter()).for_each(|tenant| state.edit(tenant, |own, _| own.clear()));
+    }
+
+    /// Drops all entries, also those that are being seeded.
+    pub(crate) fn clear(&self) {
+        let mut state = self.state.lock();
+        (state.tenants, state.bytes) = (BTreeMap::new(), 0);
+        state.gauge.set(0.0);
+    }
+}

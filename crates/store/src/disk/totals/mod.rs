@@ -1,0 +1,108 @@
+//! Running totals: a tenant's count and sum of one meter and period, for each combination of the
+//! values of some dimensions (docs/adr/0032-running-totals.md).
+//!
+//! Invariant: a total and the page that reads the same total need the same [`Subject`].
+
+pub(crate) mod cache;
+mod entry;
+pub(crate) mod table;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use smallvec::SmallVec;
+
+use headcount_model::{Aggregate, LimitMeasure, MeterPageQuery, Scope};
+
+pub(crate) use self::entry::Lease;
+
+pub(crate) type Filter = BTreeMap<String, BTreeSet<String>>;
+
+/// What a table adds up.
+pub(crate) struct Subject {
+    pub(crate) meter: String,
+    /// The dimensions of a key, ascending.
+    pub(crate) names: Vec<String>,
+    /// The index in `names` of the dimension whose distinct values are counted.
+    pub(crate) counted: Option<usize>,
+    /// Lines that fail this filter are not in the table.
+    pub(crate) filter: Filter,
+}
+
+/// What a read needs from a table.
+#[derive(Clone)]
+pub(crate) struct Need<'q> {
+    meter: &'q str,
+    filter: &'q Filter,
+    /// The dimension that the read counts or groups by.
+    dimension: Option<&'q String>,
+    is_distinct: bool,
+    pub(crate) period: Range<u64>,
+}
+
+impl<'q> Need<'q> {
+    pub(crate) fn of_scope(scope: &'q Scope) -> Self {
+        Self {
+            meter: &scope.meter,
+            filter: &scope.filter,
+            dimension: match &scope.measure {
+                LimitMeasure::Distinct(name) => Some(name),
+                LimitMeasure::Sum | LimitMeasure::Count => None,
+            },
+            is_distinct: scope.is_distinct(),
+            period: scope.bounds_ms[0]..scope.bounds_ms[1],
+        }
+    }
+
+    /// `None` if no table can answer the query.
+    pub(crate) fn of_page(query: &'q MeterPageQuery) -> Option<Self> {
+        let [start, end] = query.boundaries_ms().try_into().ok()?;
+        let names_its_groups = query.by.iter().all(|by| query.filter.contains_key(by));
+        let dimension = match (query.aggregate, &query.distinct, &query.by[..]) {
+            (Aggregate::Distinct, Some(of), []) => Some(&of.name),
+            (Aggregate::Sum | Aggregate::Count, None, _) if names_its_groups => None,
+            (Aggregate::Sum | Aggregate::Count, None, [by]) if query.filter.is_empty() => Some(by),
+            _ => return None,
+        };
+        (start < end).then_some(Self {
+            meter: &query.meter,
+            filter: &query.filter,
+            dimension,
+            is_distinct: query.distinct.is_some(),
+            period: start..end,
+        })
+    }
+
+    /// The filters that keys cannot serve, because distinct counts do not add up.
+    fn fixed(&self) -> impl Iterator<Item = (&'q String, &'q BTreeSet<String>)> {
+        let all = self.filter.iter().filter(|_| self.is_distinct);
+        all.filter(|(name, allowed)| allowed.len() != 1 || Some(*name) == self.dimension)
+    }
+
+    fn names(&self) -> SmallVec<[&'q String; 4]> {
+        let is_key = |name: &&String| self.fixed().all(|(fixed, _)| fixed != *name);
+        let mut names: SmallVec<_> = self.filter.keys().filter(is_key).collect();
+        names.extend(self.dimension);
+        names.sort_unstable();
+        names
+    }
+
+    fn is_served_by(&self, subject: &Subject) -> bool {
+        let counted = subject.counted.map(|column| &subject.names[column]);
+        self.meter == subject.meter
+            && subject.names.iter().eq(self.names())
+            && self.fixed().eq(&subject.filter)
+            && (!self.is_distinct || counted == self.dimension)
+    }
+
+    fn subject(&self) -> Subject {
+        let (names, fixed) = (self.names(), self.fixed());
+        let is_counted = |name: &&String| names.len() == 1 || Some(*name) == self.dimension;
+        Subject {
+            meter: self.meter.to_owned(),
+            counted: names.iter().position(is_counted),
+            names: names.into_iter().cloned().collect(),
+            filter: (fixed.map(|(name, all)| (name.clone(), all.clone()))).collect(),
+        }
+    }
+}

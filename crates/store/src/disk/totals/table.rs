@@ -1,0 +1,215 @@
+//! Signed counts and sums by key. A key is the values of some dimensions, joined by NUL.
+//!
+//! Invariant: adding rows equals adding their lines. So a row is void only if both its count and
+//! its sum are 0: a corrected amount leaves a count of 0 and the difference.
+
+use std::hash::BuildHasher;
+use std::sync::OnceLock;
+
+use hashbrown::{DefaultHashBuilder, HashTable};
+use smallvec::SmallVec;
+
+use headcount_model::{Decimal, ItemHash};
+
+/// A count and a sum, in 32 bytes. A [`Decimal`] field would pad them to 48.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Totals {
+    pub(crate) count: i64,
+    sum: [u64; 3],
+}
+
+impl Totals {
+    pub(crate) fn new(count: i64, sum: Decimal) -> Self {
+        let (whole, fraction) = sum.parts();
+        let sum = [whole as u64, (whole >> 64) as u64, fraction];
+        Self { count, sum }
+    }
+
+    pub(crate) fn sum(self) -> Decimal {
+        let whole = i128::from(self.sum[1]) << 64 | i128::from(self.sum[0]);
+        Decimal::from_parts(whole, self.sum[2]).unwrap_or_default()
+    }
+
+    pub(crate) fn plus(self, other: Self) -> Self {
+        let count = self.count.wrapping_add(other.count);
+        Self::new(count, self.sum() + other.sum())
+    }
+
+    /// `sign` is 1 or -1.
+    pub(crate) fn signed(self, sign: i64) -> Self {
+        let sum = if sign < 0 { -self.sum() } else { self.sum() };
+        Self::new(self.count.wrapping_mul(sign), sum)
+    }
+}
+
+/// Writes the key of `texts` into `buffer`.
+pub(crate) fn key_of<'t>(buffer: &mut String, texts: impl Iterator<Item = &'t str>) -> &str {
+    buffer.clear();
+    texts.for_each(|text| buffer.extend([text, "\0"]));
+    buffer.pop();
+    buffer
+}
+
+/// Splits a key into the value in `column`, and the key with an empty value there.
+pub(crate) fn split_key(key: &str, column: usize) -> (&str, String) {
+    let mut texts: SmallVec<[_; 4]> = key.split('\0').collect();
+    (std::mem::take(&mut texts[column]), texts.join("\0"))
+}
+
+fn key_at<'k>(keys: &'k str, ends: &[u32], row: u32) -> &'k str {
+    let start = row.checked_sub(1).map_or(0, |before| ends[before as usize]);
+    &keys[start as usize..ends[row as usize] as usize]
+}
+
+/// Totals by key, in order of first appearance.
+#[derive(Clone, Default)]
+pub(crate) struct Table {
+    keys: String,
+    ends: Vec<u32>,
+    totals: Vec<Totals>,
+    index: HashTable<u32>,
+    hasher: DefaultHashBuilder,
+    /// The totals of all rows.
+    pub(crate) all: Totals,
+    /// The number of rows with a positive count.
+    live: i64,
+    distinct: Option<Box<Distinct>>,
+}
+
+/// What a table knows of the values in one column. The orders lack the newest rows.
+#[derive(Clone, Default)]
+struct Distinct {
+    column: usize,
+    /// The number of live values for each [rest of a key](split_key).
+    counts: Table,
+    by_key: OnceLock<Vec<u32>>,
+    by_hash: OnceLock<Vec<(ItemHash, u32)>>,
+}
+
+impl Table {
+    pub(crate) fn len(&self) -> u32 {
+        self.ends.len() as u32
+    }
+
+    /// The memory in bytes, with both orders even before they exist.
+    pub(crate) fn bytes(&self) -> usize {
+        let of_distinct = |of: &Distinct| of.counts.bytes() + 20 * self.ends.len();
+        let rows = self.totals.capacity() * (size_of::<Totals>() + size_of::<u32>());
+        let keys = self.keys.capacity() + self.index.allocation_size();
+        size_of::<Self>() + keys + rows + self.distinct.as_deref().map_or(0, of_distinct)
+    }
+
+    pub(crate) fn row(&self, row: u32) -> (&str, Totals) {
+        let key = key_at(&self.keys, &self.ends, row);
+        (key, self.totals[row as usize])
+    }
+
+    /// The rows that are not void.
+    pub(crate) fn rows(&self) -> impl Iterator<Item = (&str, Totals)> {
+        let rows = (0..self.len()).map(|row| self.row(row));
+        rows.filter(|(_, totals)| *totals != Totals::default())
+    }
+
+    #[inline]
+    pub(crate) fn find(&self, key: &str) -> Option<u32> {
+        let hash = (self.len() > 0).then(|| self.hasher.hash_one(key))?;
+        let is_same = |row: &u32| key_at(&self.keys, &self.ends, *row) == key;
+        self.index.find(hash, is_same).copied()
+    }
+
+    pub(crate) fn get(&self, key: &str) -> Totals {
+        (self.find(key)).map_or_else(Totals::default, |row| self.totals[row as usize])
+    }
+
+    /// The row of a key, which is appended if it is new.
+    pub(crate) fn row_of(&mut self, key: &str) -> u32 {
+        if let Some(row) = self.find(key) {
+            return row;
+        }
+        // Growth by doubling would waste up to half of a tenant's share.
+        if self.totals.len() == self.totals.capacity() {
+            self.totals.reserve_exact(1 + self.totals.len() / 8);
+            self.ends.reserve_exact(1 + self.ends.len() / 8);
+            if let Some(distinct) = &mut self.distinct {
+                (distinct.by_key, distinct.by_hash) = Default::default();
+            }
+        }
+        if self.keys.len() + key.len() > self.keys.capacity() {
+            self.keys.reserve_exact(key.len() + self.keys.len() / 8);
+        }
+        let row = self.len();
+        self.keys.push_str(key);
+        self.ends.push(self.keys.len() as u32);
+        self.totals.push(Totals::default());
+        let hash = |row: &u32| self.hasher.hash_one(key_at(&self.keys, &self.ends, *row));
+        *self.index.insert_unique(hash(&row), row, hash).get()
+    }
+
+    pub(crate) fn add_at(&mut self, row: u32, added: Totals) {
+        let totals = &mut self.totals[row as usize];
+        let was_live = totals.count > 0;
+        (*totals, self.all) = (totals.plus(added), self.all.plus(added));
+        let change = i64::from(totals.count > 0) - i64::from(was_live);
+        self.live += change;
+        self.count_value(row, change);
+    }
+
+    pub(crate) fn add(&mut self, key: &str, added: Totals) {
+        let row = self.row_of(key);
+        self.add_at(row, added);
+    }
+
+    pub(crate) fn add_all(&mut self, other: &Self, sign: i64) {
+        (other.rows()).for_each(|(key, totals)| self.add(key, totals.signed(sign)));
+    }
+
+    #[inline]
+    fn count_value(&mut self, row: u32, change: i64) {
+        if let Some(of) = self.distinct.as_mut().filter(|_| change != 0)
+            && let (value, rest) = split_key(key_at(&self.keys, &self.ends, row), of.column)
+            && !value.is_empty()
+        {
+            of.counts.add(&rest, Totals::new(change, Decimal::ZERO));
+        }
+    }
+
+    /// Starts to count the distinct values in `column`.
+    pub(crate) fn counting(mut self, column: Option<usize>) -> Self {
+        if let Some(column) = column {
+            self.distinct.insert(Box::default()).column = column;
+            (0..self.len()).for_each(|at| self.count_value(at, (self.row(at).1.count > 0).into()));
+        }
+        self
+    }
+
+    /// The number of live values whose keys have this [rest](split_key).
+    pub(crate) fn distinct(&self, rest: &str) -> i64 {
+        (self.distinct.as_ref()).map_or(0, |of| of.counts.get(rest).count)
+    }
+
+    /// Whether most rows are void, as in a window that has rolled on for long.
+    pub(super) fn is_sparse(&self) -> bool {
+        i64::from(self.len()) > 2 * self.live + 16
+    }
+
+    /// The first rows of a table with one dimension, ordered by key.
+    pub(crate) fn by_key(&self) -> &[u32] {
+        let sort = || {
+            let mut rows: Vec<_> = (0..self.len()).collect();
+            rows.sort_unstable_by_key(|row| self.row(*row).0);
+            rows
+        };
+        (self.distinct.as_ref()).map_or(&[], |of| of.by_key.get_or_init(sort))
+    }
+
+    /// The first rows, ordered by the hashes of their counted values.
+    pub(crate) fn by_hash(&self) -> &[(ItemHash, u32)] {
+        let Some(of) = &self.distinct else { return &[] };
+        of.by_hash.get_or_init(|| {
+            let values = (0..self.len()).map(|row| split_key(self.row(row).0, of.column).0);
+            let mut rows: Vec<_> = ItemHash::of_ids(values).into_iter().zip(0..).collect();
+            rows.sort_unstable();
+            rows
+        })
+    }
+}
