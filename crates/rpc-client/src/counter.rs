@@ -4,16 +4,19 @@
 //! answer in time is reported as unreachable. The queries that wait are limited: in number here, in
 //! time at the counter. A query that does not have to wait never queues behind queries that do.
 //!
-//! A query starts with an *early* request for the counter's current state. Counts are batched
-//! (`query_batcher.rs`); an item, a list or a whole position is sent alone. If the requirement is
-//! known to be covered, the early request does not wait at the counter. Other early requests are
-//! sent separately and wait briefly, which makes a counter with delayed commits commit at once.
+//! A query starts with an *early* request for the counter's current state. If the requirement is
+//! known to be covered, the early request does not wait at the counter. Other early requests wait
+//! briefly, which makes a counter with delayed commits commit at once.
 //!
 //! A query that is still not covered, and has time left, sends a *late* request: a long poll that
 //! returns once the requirement is covered. Late requests need a permit. A query that waits for a
 //! permit keeps repeating its early request, so permit holders never block an available answer. A
-//! query that requires a barrier is sent alone from the start.
+//! query that requires a barrier waits at the counter from the start.
+//!
+//! Early requests and barrier reports are sent in groups (`lanes.rs`), except for items, scans,
+//! whole positions and stragglers. Late requests are always sent alone.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,21 +26,23 @@ use futures_util::{FutureExt, StreamExt, stream};
 use parking_lot::Mutex;
 use reqwest::Response;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::address::{ANSWER_GRACE, Address, Sent, decode};
 use crate::failure::RequestFailure;
 use crate::known::KnownCoverage;
+use crate::lanes::{Batchers, GroupedRead, Recipient};
 use crate::node::NodeClient;
 use crate::permits::{MOMENT, RequestPermits};
 use crate::proof::Authentication;
-use crate::query_batcher::{Batchers, Recipient};
+use crate::stragglers::{Stragglers, Subject};
 use headcount_client::{ClientError, cause};
 use headcount_model::{CounterName, Growth, Requirement, Shape};
 use headcount_rpc::messages::{
     CONTAINS_PATH, COUNTS_PATH, CountsAnswers, CountsGroup, ERASURE_PATH, Expired, GROWTH_PATH,
-    HASHED_METERS_PATH, LIST_PATH, METERS_PATH, Message, Request, SHAPED_USAGE_PATH, SNAPSHOT_PATH,
-    STATUS_PATH, USAGE_PATH, WAIT_MAX,
+    GroupPart, GroupedQuery, HASHED_METERS_PATH, LIST_PATH, METERS_PATH, Message, Outcome, Request,
+    SHAPED_USAGE_PATH, SNAPSHOT_PATH, STATUS_PATH, USAGE_PATH, WAIT_MAX,
 };
 use headcount_rpc::{
     Answer, Answering, Answers, ColdEpochs, ContainsQuery, CountsQuery, ERASURE_TIMEOUT,
@@ -62,6 +67,7 @@ pub struct RemoteCounter {
     batchers: Arc<Batchers>,
     permits: RequestPermits,
     known: Mutex<KnownCoverage>,
+    stragglers: Arc<Stragglers>,
 }
 
 impl RemoteCounter {
@@ -80,7 +86,7 @@ impl RemoteCounter {
         Ok(Self::with(name, address, batchers))
     }
 
-    /// A client of one of a node's several counters. These clients batch their count queries
+    /// A client of one of a node's several counters. These clients batch their queries
     /// together, so all must have the same `authentication`.
     ///
     /// # Errors
@@ -105,6 +111,7 @@ impl RemoteCounter {
             batchers,
             permits: RequestPermits::default(),
             known: Mutex::default(),
+            stragglers: Arc::default(),
         }
     }
 
@@ -113,16 +120,118 @@ impl RemoteCounter {
         self.known.lock().covers(batches)
     }
 
-    /// Sends the early request without batching.
+    /// Sends the early request of any query but a plain count.
     async fn look_up<Q: RemoteQuery>(
         &self,
         query: &Q,
         requirement: &ReadRequirement,
         deadline: Instant,
     ) -> Result<Answer<Q::Value>, RequestFailure> {
-        let is_known = self.is_known(&requirement.batches);
-        let (permit, wait) = self.permits.early(is_known, deadline).await?;
-        self.send(permit, query, requirement, wait).await
+        let wait = if self.is_known(&requirement.batches) {
+            Duration::ZERO
+        } else {
+            time_until(deadline).min(MOMENT)
+        };
+        let alone = || async {
+            let permit = self.permits.early(wait, deadline).await?;
+            self.send(permit, query, requirement, wait).await
+        };
+        let grouped = |subject| self.send_grouped(None, subject, query, requirement, wait);
+        let answer = self
+            .route(query, requirement, !wait.is_zero(), grouped, alone)
+            .await?;
+        if !wait.is_zero() {
+            self.stragglers.set_behind(!answer.coverage.is_full());
+        }
+        Ok(answer)
+    }
+
+    /// Sends a query that waits for barriers.
+    async fn prove<Q: RemoteQuery>(
+        &self,
+        query: &Q,
+        requirement: &ReadRequirement,
+        deadline: Instant,
+    ) -> Result<Answer<Q::Value>, RequestFailure> {
+        let alone = || async {
+            let permit = self.permits.proving(deadline).await?;
+            self.send(permit, query, requirement, time_until(deadline))
+                .await
+        };
+        let grouped = |subject| async {
+            // A forced yield would split the reports of a task that asks many partitions.
+            let permit = Some(unconstrained(self.permits.proving(deadline)).await?);
+            self.send_grouped(permit, subject, query, requirement, time_until(deadline))
+                .await
+        };
+        self.route(query, requirement, false, grouped, alone).await
+    }
+
+    /// Sends a query in a group if possible, and alone if no group answers it.
+    async fn route<Q: RemoteQuery, G, A>(
+        &self,
+        query: &Q,
+        requirement: &ReadRequirement,
+        awaits_batches: bool,
+        grouped: impl FnOnce(Subject) -> G,
+        alone: impl FnOnce() -> A,
+    ) -> Result<Answer<Q::Value>, RequestFailure>
+    where
+        G: Future<Output = Result<Option<Answer<Q::Value>>, RequestFailure>>,
+        A: Future<Output = Result<Answer<Q::Value>, RequestFailure>>,
+    {
+        // Without a known revision, the answer may name any number of epochs.
+        let is_delta =
+            requirement.since.is_some() && !matches!(requirement.cold, ColdEpochs::Page(_));
+        let Some(subject) = query.subject(requirement).filter(|_| is_delta) else {
+            return alone().await;
+        };
+        if self.stragglers.admits(&subject, awaits_batches) {
+            if let Some(answer) = grouped(subject).await? {
+                return Ok(answer);
+            }
+            // A repetition has a head start, so its latency must not readmit a straggler.
+            return alone().await;
+        }
+        let started = Instant::now();
+        let answer = alone().await?;
+        if answer.coverage.barriers {
+            self.stragglers.note_answered(&subject, started.elapsed());
+        }
+        Ok(answer)
+    }
+
+    /// Sends a query with the next group. Returns `None` if the query must be sent alone.
+    async fn send_grouped<Q: RemoteQuery>(
+        &self,
+        permit: Option<OwnedSemaphorePermit>,
+        subject: Subject,
+        query: &Q,
+        requirement: &ReadRequirement,
+        wait: Duration,
+    ) -> Result<Option<Answer<Q::Value>>, RequestFailure> {
+        let batcher = self.batchers.of(&subject);
+        let read = GroupedRead {
+            encoded: GroupPart::new(&GroupedQuery {
+                counter: Cow::Borrowed(&self.name),
+                query: Cow::Borrowed(query),
+                requirement: ReadRequirement {
+                    wait,
+                    ..requirement.clone()
+                },
+            }),
+            subject,
+            timeout: wait + Q::WORK_TIME_MAX + ANSWER_GRACE,
+            stragglers: Arc::clone(&self.stragglers),
+            permit,
+        };
+        let reply = timeout(read.timeout, batcher.ask(read)).await;
+        let Some(outcome) = reply.unwrap_or(Err(RequestFailure::TimedOut))? else {
+            return Ok(None);
+        };
+        let outcome: Outcome<Q::Value> = decode(outcome.bytes())?;
+        let answer = Result::from(outcome).map_err(RequestFailure::Answer)?;
+        checked(query, answer).map(Some)
     }
 
     /// Sends a query in a request of its own. Its permit is released when the request has ended.
@@ -137,7 +246,7 @@ impl RemoteCounter {
             wait,
             ..requirement.clone()
         };
-        let sent = Sent::Post(query.encode(requirement).into());
+        let sent = Sent::Post(query.encode_request(requirement).into());
         let (address, path) = (self.address.clone(), query.path());
         let (mut answer, answered) = oneshot::channel();
         #[expect(
@@ -160,25 +269,39 @@ impl RemoteCounter {
             Ok(body) => body,
             Err(_) => Err(RequestFailure::unreachable("the request task has ended")),
         }?;
-        let answer = query.decode(&body)?;
-        if query.fits(&answer) {
-            Ok(answer)
-        } else {
-            Err(RequestFailure::mismatch())
-        }
+        checked(query, query.decode_answer(&body)?)
+    }
+}
+
+fn time_until(deadline: Instant) -> Duration {
+    deadline.saturating_duration_since(Instant::now())
+}
+
+/// Rejects an answer that does not have the form that `query` requests.
+fn checked<Q: Query>(
+    query: &Q,
+    answer: Answer<Q::Value>,
+) -> Result<Answer<Q::Value>, RequestFailure> {
+    if query.fits(&answer) {
+        Ok(answer)
+    } else {
+        Err(RequestFailure::mismatch())
     }
 }
 
 /// How a query is sent to a counter.
-trait RemoteQuery: Query {
+trait RemoteQuery: Query + Message {
+    /// The query's subject, if the query is quick enough for a group.
+    fn subject(&self, requirement: &ReadRequirement) -> Option<Subject>;
+
     /// The path of requests with this query.
     fn path(&self) -> &'static str;
 
     /// Encodes a request with only this query.
-    fn encode(&self, requirement: ReadRequirement) -> Vec<u8>;
+    fn encode_request(&self, requirement: ReadRequirement) -> Vec<u8>;
 
     /// Decodes the response to such a request.
-    fn decode(&self, body: &[u8]) -> Result<Answer<Self::Value>, RequestFailure>;
+    fn decode_answer(&self, body: &[u8]) -> Result<Answer<Self::Value>, RequestFailure>;
 
     /// Sends the early request, for the counter's current state.
     fn request_early(
@@ -197,52 +320,71 @@ fn refusal(body: &[u8]) -> Option<RequestFailure> {
     Some(RequestFailure::Answer(QueryError::Expired(expired_before)))
 }
 
-macro_rules! sent_alone {
-    ($($query:ty, $path:expr;)+) => {$(
+macro_rules! remote_queries {
+    ($($query:ty, $subject:expr, $path:expr;)+) => {$(
         impl RemoteQuery for $query {
+            fn subject(&self, requirement: &ReadRequirement) -> Option<Subject> {
+                let subject: fn(&Self) -> Option<Subject> = $subject;
+                subject(self).filter(|_| requirement.barriers.is_empty())
+            }
+
             fn path(&self) -> &'static str {
                 let path: fn(&Self) -> &'static str = $path;
                 path(self)
             }
 
-            fn encode(&self, requirement: ReadRequirement) -> Vec<u8> {
+            fn encode_request(&self, requirement: ReadRequirement) -> Vec<u8> {
                 let query = self.clone();
                 Request { query, requirement }.encode()
             }
 
-            fn decode(&self, body: &[u8]) -> Result<Answer<Self::Value>, RequestFailure> {
+            fn decode_answer(&self, body: &[u8]) -> Result<Answer<Self::Value>, RequestFailure> {
                 decode(body).map_err(|failure| refusal(body).unwrap_or(failure))
             }
         }
     )+};
 }
 
-sent_alone! {
-    ContainsQuery, |_| CONTAINS_PATH;
-    ListQuery, |_| LIST_PATH;
-    UsageQuery, |query| match query.shape() {
+remote_queries! {
+    ContainsQuery, |_| None, |_| CONTAINS_PATH;
+    ListQuery, |query| Some(Subject::Listing { limit: query.range.limit }), |_| LIST_PATH;
+    UsageQuery, |_| None, |query| match query.shape() {
         Shape::Plain => USAGE_PATH,
         _ => SHAPED_USAGE_PATH,
     };
-    MeterQuery, |query| if query.min_version() >= (0, 6) {
+    MeterQuery, meter_subject, |query| if query.min_version() >= (0, 6) {
         HASHED_METERS_PATH
     } else {
         METERS_PATH
     };
 }
 
-/// Counts are sent in groups, unless they wait or request a whole position.
+fn meter_subject(query: &MeterQuery) -> Option<Subject> {
+    let tenant = query.question.tenant().filter(|_| query.is_quick());
+    tenant.cloned().map(Subject::Meters)
+}
+
 impl RemoteQuery for CountsQuery {
+    fn subject(&self, requirement: &ReadRequirement) -> Option<Subject> {
+        if !self.0.is_empty() {
+            None
+        } else if requirement.barriers.is_empty() {
+            requirement.wait.is_zero().then_some(Subject::Poll)
+        } else {
+            Some(Subject::Report)
+        }
+    }
+
     fn path(&self) -> &'static str {
         COUNTS_PATH
     }
 
-    fn encode(&self, requirement: ReadRequirement) -> Vec<u8> {
+    fn encode_request(&self, requirement: ReadRequirement) -> Vec<u8> {
         let query = self.clone();
         CountsGroup(vec![Request { query, requirement }]).encode()
     }
 
-    fn decode(&self, body: &[u8]) -> Result<Answer<Self::Value>, RequestFailure> {
+    fn decode_answer(&self, body: &[u8]) -> Result<Answer<Self::Value>, RequestFailure> {
         let CountsAnswers(mut answers) = decode(body)?;
         let answer = answers.pop().filter(|_| answers.is_empty());
         answer
@@ -257,7 +399,7 @@ impl RemoteQuery for CountsQuery {
         deadline: Instant,
     ) -> Result<Answer<Self::Value>, RequestFailure> {
         if requirement.whole_position {
-            return counter.look_up(self, requirement, deadline).await;
+            return Box::pin(counter.look_up(self, requirement, deadline)).await;
         }
         let (query, mut requirement) = (self.clone(), requirement.clone());
         let at_once = counter.is_known(&requirement.batches) || requirement.wait.is_zero();
@@ -267,10 +409,11 @@ impl RemoteQuery for CountsQuery {
             (&counter.batchers.shortly, MOMENT)
         };
         requirement.wait = requirement.wait.min(wait_max);
-        let asked = batcher.ask(counter.name.clone(), Request { query, requirement });
+        let asked = batcher.ask((counter.name.clone(), Request { query, requirement }));
         timeout_at(deadline + ANSWER_GRACE, asked)
             .await
-            .unwrap_or(Err(RequestFailure::TimedOut))
+            .unwrap_or(Err(RequestFailure::TimedOut))?
+            .map_err(RequestFailure::Answer)
     }
 }
 
@@ -278,12 +421,10 @@ impl<Q: RemoteQuery> Answers<Q> for RemoteCounter {
     fn read<'a>(&'a self, query: &'a Q, requirement: &'a ReadRequirement) -> Answering<'a, Q> {
         let answer = async move {
             let deadline = Instant::now() + requirement.wait.min(WAIT_MAX);
-            let late = |permit| {
-                let wait = deadline.saturating_duration_since(Instant::now());
-                self.send(permit, query, requirement, wait)
-            };
+            let late = |permit| self.send(permit, query, requirement, time_until(deadline));
             if !requirement.barriers.is_empty() {
-                return late(self.permits.proving(deadline).await?).await;
+                // Boxed to keep the future of a plain count small.
+                return Box::pin(self.prove(query, requirement, deadline)).await;
             }
             let early = || query.request_early(self, requirement, deadline);
             let is_full = |answer: &Answer<Q::Value>| {

@@ -14,6 +14,7 @@ mod backup_plan;
 mod counter;
 mod failure;
 mod known;
+mod lanes;
 mod loss;
 mod node;
 mod permits;
@@ -23,6 +24,7 @@ mod query_batcher;
 #[cfg(test)]
 mod scripted_server;
 mod spend;
+mod stragglers;
 
 pub use backup::{report_backup, request_backup, request_backup_plan};
 pub use backup_plan::find_backup_plan;

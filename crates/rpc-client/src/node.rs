@@ -4,8 +4,8 @@
 
 use std::sync::Arc;
 
+use crate::lanes::NodeBatchers;
 use crate::pool::ConnectionPool;
-use crate::query_batcher::NodeBatchers;
 use headcount_client::ClientError;
 use headcount_runtime::supervisor::Supervisor;
 

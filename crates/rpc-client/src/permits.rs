@@ -87,20 +87,18 @@ impl RequestPermits {
         permit(&self.proving, deadline).await
     }
 
-    /// Returns a permit for an early request, and the request's wait: zero if the counter is known
-    /// to cover the requirement.
+    /// A permit for an early request that may `wait` at the counter.
     pub(crate) async fn early(
         &self,
-        is_known: bool,
+        wait: Duration,
         deadline: Instant,
-    ) -> Result<(OwnedSemaphorePermit, Duration), RequestFailure> {
-        let wait = deadline.saturating_duration_since(Instant::now());
-        let at_once = is_known || wait.is_zero();
-        if at_once {
-            Ok((permit(&self.look_ups, deadline).await?, Duration::ZERO))
+    ) -> Result<OwnedSemaphorePermit, RequestFailure> {
+        let permits = if wait.is_zero() {
+            &self.look_ups
         } else {
-            Ok((permit(&self.moments, deadline).await?, wait.min(MOMENT)))
-        }
+            &self.moments
+        };
+        permit(permits, deadline).await
     }
 
     /// Returns the early answer, if it covers the requirement or the time is up; otherwise the late

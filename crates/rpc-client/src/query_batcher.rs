@@ -1,146 +1,166 @@
-//! Groups queries for counts that are answered at once or shortly: queries that arrive while a
-//! request is in flight are sent together in the next one. The counters of one node may share
-//! their batchers, so that a count over all partitions is one request to each node. The slowest of
-//! them then delays the others, and hedging turns to other nodes.
+//! Collects queries into groups, and sends each group as one request. A [`Lane`] defines what a
+//! group holds and how it is sent.
 //!
-//! Invariant: a batcher has one request in flight at a time, so groups form under load and never by
-//! a timer. Groups and the queue are bounded. A query is not sent if its caller is gone. A group is
-//! answered as a whole: queries that may wait and queries that must not use different batchers.
+//! Invariant: groups, requests in flight and the queue are bounded. A query is not sent if its
+//! caller is gone.
 
-use std::collections::HashMap;
-use std::sync::{Arc, Weak};
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Context, Wake, Waker};
+use std::time::Duration;
 
-use parking_lot::Mutex;
-use tokio::sync::{mpsc, oneshot};
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use tokio::sync::mpsc::error::TryRecvError;
+use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::task::{coop::unconstrained, yield_now};
+use tokio::time::sleep;
 
-use crate::address::{ANSWER_GRACE, Address, Sent};
 use crate::failure::RequestFailure;
-use headcount_model::CounterName;
-use headcount_rpc::messages::{
-    COUNTS_PATH, CountsAnswers, CountsGroup, GROUP_EPOCHS_MAX, GROUP_QUERIES_MAX,
-    GROUP_TENANTS_MAX, Message, NODE_COUNTS_PATH, NODE_GROUP_TENANTS_MAX, NodeCountsGroup, Request,
-};
-use headcount_rpc::{CountsQuery, Query};
+use headcount_rpc::messages::GROUP_QUERIES_MAX;
 use headcount_runtime::supervisor::{Ended, Supervisor, Task};
 
 /// Maximum queries that wait for the next request; further callers wait for a place in the queue.
 const QUEUE_MAX: usize = 1_024;
 
-type CountsResult = Result<headcount_rpc::Answer<<CountsQuery as Query>::Value>, RequestFailure>;
+/// How long a request continues when all its callers are gone. Other nodes usually answer before a
+/// group with a straggler ends, and only the group's response identifies the straggler.
+const ABANDONED_GRACE: Duration = Duration::from_secs(1);
 
-struct PendingQuery {
-    counter: CounterName,
-    request: Request<CountsQuery>,
-    answer: oneshot::Sender<CountsResult>,
+/// One kind of group.
+pub(crate) trait Lane: Send + Sync + 'static {
+    type Query: Send;
+    type Reply: Send;
+
+    /// Maximum requests in flight. Further queries gather until a request ends.
+    const IN_FLIGHT_MAX: usize;
+
+    /// What `query` adds to a group.
+    fn size(query: &Self::Query) -> Size;
+
+    /// The limits of a group with several queries.
+    fn size_max(&self) -> Size;
+
+    /// Sends a group. Returns a reply for each query, in order.
+    fn send(
+        &self,
+        group: Vec<Self::Query>,
+    ) -> impl Future<Output = Result<Vec<Self::Reply>, RequestFailure>> + Send;
 }
 
-/// The target of a batcher's requests.
+/// The size of a query or a group, in units that its lane chooses.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Size {
+    pub request: usize,
+    pub response: usize,
+}
+
+/// When a query is sent, if its lane has room for a request.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Recipient {
-    /// The counter that its address names.
-    Counter,
-    /// Any counters of the node at its address.
-    Node,
+pub(crate) enum Flush {
+    /// As soon as possible.
+    AtOnce,
+    /// Once the caller's task and its thread's other ready tasks have run. Queries that are issued
+    /// together then form one group, without a timer.
+    AfterReadyTasks,
+    /// After this delay.
+    After(Duration),
 }
 
-/// The batchers for one address.
-pub(crate) struct Batchers {
-    /// Counts that are known to be covered, or must not wait.
-    pub at_once: QueryBatcher,
-    /// Counts that may wait briefly for coverage.
-    pub shortly: QueryBatcher,
+struct PendingQuery<L: Lane> {
+    query: L::Query,
+    reply: oneshot::Sender<Result<L::Reply, RequestFailure>>,
 }
 
-impl Batchers {
-    pub(crate) fn start(address: &Address, to: Recipient, supervisor: &Supervisor) -> Arc<Self> {
-        Arc::new(Self {
-            at_once: QueryBatcher::start(address.clone(), to, supervisor),
-            shortly: QueryBatcher::start(address.clone(), to, supervisor),
-        })
-    }
-}
+/// Tells a batcher's task to empty its queue.
+#[derive(Default)]
+struct FlushSignal(Notify);
 
-/// The batchers of nodes with several counters, by URL. They end with the last client of these
-/// counters.
-#[derive(Debug, Default)]
-pub(crate) struct NodeBatchers(Mutex<HashMap<String, Weak<Batchers>>>);
-
-impl NodeBatchers {
-    /// The batchers of the node at `url`. If none run, `start` starts them.
-    pub(crate) fn of(&self, url: &str, start: impl FnOnce() -> Arc<Batchers>) -> Arc<Batchers> {
-        let mut all = self.0.lock();
-        all.retain(|_, batchers| batchers.strong_count() > 0);
-        let batchers = all.get(url).and_then(Weak::upgrade).unwrap_or_else(start);
-        all.insert(url.to_owned(), Arc::downgrade(&batchers));
-        batchers
+impl Wake for FlushSignal {
+    fn wake(self: Arc<Self>) {
+        self.0.notify_one();
     }
 }
 
 /// The sending end of a batcher. Its task ends when it is dropped.
-pub(crate) struct QueryBatcher {
-    queue: mpsc::Sender<PendingQuery>,
+pub(crate) struct QueryBatcher<L: Lane> {
+    queue: mpsc::Sender<PendingQuery<L>>,
+    flush: Flush,
+    signal: Waker,
+    _alive: oneshot::Receiver<()>,
 }
 
-impl QueryBatcher {
-    fn start(address: Address, to: Recipient, supervisor: &Supervisor) -> Self {
-        let (queue, asked) = mpsc::channel(QUEUE_MAX);
-        supervisor.spawn(Task::QueryBatcher, run(address, to, asked));
-        Self { queue }
-    }
-
-    /// Sends the query with the next group. The query may wait only briefly, since the group after
-    /// it waits as well.
-    pub(crate) async fn ask(
-        &self,
-        counter: CounterName,
-        request: Request<CountsQuery>,
-    ) -> CountsResult {
-        let ended = || RequestFailure::unreachable("the request task has ended");
-        let (answer, answered) = oneshot::channel();
-        let asked = PendingQuery {
-            counter,
-            request,
-            answer,
-        };
-        self.queue.send(asked).await.map_err(|_| ended())?;
-        answered.await.map_err(|_| ended())?
-    }
-}
-
-async fn run(address: Address, to: Recipient, mut queue: mpsc::Receiver<PendingQuery>) -> Ended {
-    let tenants_max = match to {
-        Recipient::Counter => GROUP_TENANTS_MAX,
-        Recipient::Node => NODE_GROUP_TENANTS_MAX,
-    };
-    let mut held = None;
-    loop {
-        let first = match held.take() {
-            Some(first) => first,
-            None => match queue.recv().await {
-                Some(first) => first,
-                None => return Ended::Done,
-            },
-        };
-        let group;
-        (group, held) = gather(first, tenants_max, || queue.try_recv().ok());
-        if group.is_empty() {
-            continue;
-        }
-        let (requests, callers): (Vec<_>, Vec<_>) = group
-            .into_iter()
-            .map(|asked| ((asked.counter, asked.request), asked.answer))
-            .unzip();
-        let asked = ask(&address, to, requests).await;
-        match asked {
-            Ok(answers) => {
-                for (caller, answer) in callers.into_iter().zip(answers) {
-                    let _ = caller.send(answer);
-                }
+impl<L: Lane> QueryBatcher<L> {
+    pub(crate) fn start(lane: L, flush: Flush, supervisor: &Supervisor) -> Self {
+        let (queue, queued) = mpsc::channel(QUEUE_MAX);
+        let (mut owner, alive) = oneshot::channel();
+        let signal = Arc::<FlushSignal>::default();
+        let running = run(lane, flush, Arc::clone(&signal), queued);
+        supervisor.spawn(Task::QueryBatcher, async move {
+            tokio::select! {
+                () = running => {}
+                () = owner.closed() => {}
             }
-            Err(failure) => {
-                for caller in callers {
-                    let _ = caller.send(Err(failure.clone()));
-                }
+            Ended::Done
+        });
+        Self {
+            queue,
+            flush,
+            signal: signal.into(),
+            _alive: alive,
+        }
+    }
+
+    /// Sends the query with the next group.
+    pub(crate) async fn ask(&self, query: L::Query) -> Result<L::Reply, RequestFailure> {
+        let ended = || RequestFailure::unreachable("the request task has ended");
+        let (reply, replied) = oneshot::channel();
+        // A forced yield would split the queries of a task that asks many partitions.
+        let queued = unconstrained(self.queue.send(PendingQuery { query, reply }));
+        queued.await.map_err(|_| ended())?;
+        match self.flush {
+            // `yield_now` hands its waker to the scheduler, which wakes it after the ready tasks.
+            // After a direct wake-up, another thread would send the group's first query alone.
+            Flush::AfterReadyTasks => {
+                let _ = pin!(yield_now()).poll(&mut Context::from_waker(&self.signal));
+            }
+            Flush::AtOnce | Flush::After(_) => self.signal.wake_by_ref(),
+        }
+        replied.await.map_err(|_| ended())?
+    }
+}
+
+async fn run<L: Lane>(
+    lane: L,
+    flush: Flush,
+    signal: Arc<FlushSignal>,
+    mut queue: mpsc::Receiver<PendingQuery<L>>,
+) {
+    let mut in_flight = FuturesUnordered::new();
+    let mut left_over = None;
+    loop {
+        tokio::select! {
+            () = signal.0.notified() => {}
+            Some(()) = in_flight.next() => continue,
+        }
+        if let Flush::After(delay) = flush {
+            sleep(delay).await;
+        }
+        loop {
+            if in_flight.len() == L::IN_FLIGHT_MAX {
+                in_flight.next().await;
+            }
+            // This pass also serves the signals that arrived meanwhile.
+            signal.0.notified().now_or_never();
+            let first = match left_over.take().map_or_else(|| queue.try_recv(), Ok) {
+                Ok(first) => first,
+                Err(TryRecvError::Empty) => break,
+                Err(TryRecvError::Disconnected) => return,
+            };
+            let group;
+            (group, left_over) = gather(first, lane.size_max(), || queue.try_recv().ok());
+            if !group.is_empty() {
+                in_flight.push(exchange(&lane, group));
             }
         }
     }
@@ -148,23 +168,23 @@ async fn run(address: Address, to: Recipient, mut queue: mpsc::Receiver<PendingQ
 
 /// Builds a group from `first` and as many queued queries as fit, skipping cancelled queries. Also
 /// returns the query that did not fit.
-fn gather(
-    first: PendingQuery,
-    tenants_max: usize,
-    mut next: impl FnMut() -> Option<PendingQuery>,
-) -> (Vec<PendingQuery>, Option<PendingQuery>) {
-    let (mut tenants, mut epochs) = (0_usize, 0_usize);
-    let mut group: Vec<PendingQuery> = Vec::new();
+fn gather<L: Lane>(
+    first: PendingQuery<L>,
+    max: Size,
+    mut next: impl FnMut() -> Option<PendingQuery<L>>,
+) -> (Vec<PendingQuery<L>>, Option<PendingQuery<L>>) {
+    let (mut total, mut group) = (Size::default(), Vec::new());
     let mut candidate = Some(first);
-    while let Some(asked) = candidate {
-        if !asked.answer.is_closed() {
-            tenants += asked.request.query.0.len();
-            epochs += asked.request.requirement.batches.iter().count();
-            let too_many = tenants > tenants_max || epochs > GROUP_EPOCHS_MAX;
-            if too_many && !group.is_empty() {
-                return (group, Some(asked));
+    while let Some(pending) = candidate {
+        if !pending.reply.is_closed() {
+            let size = L::size(&pending.query);
+            total.request = total.request.saturating_add(size.request);
+            total.response = total.response.saturating_add(size.response);
+            let is_too_large = total.request > max.request || total.response > max.response;
+            if is_too_large && !group.is_empty() {
+                return (group, Some(pending));
             }
-            group.push(asked);
+            group.push(pending);
             if group.len() == GROUP_QUERIES_MAX {
                 break;
             }
@@ -174,96 +194,108 @@ fn gather(
     (group, None)
 }
 
-async fn ask(
-    address: &Address,
-    to: Recipient,
-    group: Vec<(CounterName, Request<CountsQuery>)>,
-) -> Result<Vec<CountsResult>, RequestFailure> {
-    let queries: Vec<_> = group
-        .iter()
-        .map(|(_, request)| request.query.clone())
-        .collect();
-    let (path, body) = match to {
-        Recipient::Counter => {
-            let requests = group.into_iter().map(|(_, request)| request);
-            (COUNTS_PATH, CountsGroup(requests.collect()).encode())
+/// Sends a group, and gives each caller its reply.
+async fn exchange<L: Lane>(lane: &L, group: Vec<PendingQuery<L>>) {
+    let (queries, mut callers): (Vec<_>, Vec<_>) = group
+        .into_iter()
+        .map(|pending| (pending.query, pending.reply))
+        .unzip();
+    let abandoned = async {
+        for caller in &mut callers {
+            caller.closed().await;
         }
-        Recipient::Node => (NODE_COUNTS_PATH, NodeCountsGroup(group).encode()),
+        sleep(ABANDONED_GRACE).await;
     };
-    let sent = Sent::Post(body.into());
-    let CountsAnswers(answers) = address.ask(path, sent, ANSWER_GRACE).await?;
-    let mut both = queries.iter().zip(&answers);
-    let fit = both.all(|(query, answer)| answer.as_ref().map_or(true, |answer| query.fits(answer)));
-    if !fit || queries.len() != answers.len() {
-        return Err(RequestFailure::mismatch());
+    let replies = tokio::select! {
+        biased;
+        replies = lane.send(queries) => replies,
+        () = abandoned => return,
+    };
+    match replies {
+        Ok(replies) => {
+            for (caller, reply) in callers.into_iter().zip(replies) {
+                let _ = caller.send(Ok(reply));
+            }
+        }
+        Err(failure) => {
+            for caller in callers {
+                let _ = caller.send(Err(failure.clone()));
+            }
+        }
     }
-    let answers = answers.into_iter();
-    Ok(answers
-        .map(|answer| answer.map_err(RequestFailure::Answer))
-        .collect())
 }
 
 #[cfg(test)]
 mod tests {
+    use futures_util::future::join_all;
+
     use super::*;
-    use headcount_model::{Epoch, Partition, TenantName};
-    use headcount_rpc::ReadRequirement;
 
-    fn asked(tenants: usize, epochs: usize) -> (PendingQuery, oneshot::Receiver<CountsResult>) {
-        let tenant = TenantName::new("t").expect("valid");
-        let tenants: Arc<[TenantName]> = vec![tenant; tenants].into();
-        let mut requirement = ReadRequirement::default();
-        for epoch in 0..epochs {
-            let batches = &mut requirement.batches;
-            batches.add(Partition(0), Epoch(epoch as u128), 1);
+    /// Replies to each query with the number of queries in its group.
+    struct Counting;
+
+    impl Lane for Counting {
+        type Query = (usize, usize);
+        type Reply = usize;
+
+        const IN_FLIGHT_MAX: usize = 2;
+
+        fn size(&(request, response): &Self::Query) -> Size {
+            Size { request, response }
         }
-        let (answer, answered) = oneshot::channel();
-        let query = CountsQuery(tenants);
-        let request = Request { query, requirement };
-        let counter = CounterName::new("c1").expect("valid");
-        let asked = PendingQuery {
-            counter,
-            request,
-            answer,
-        };
-        (asked, answered)
-    }
 
-    /// The sizes of the groups that form from queries with these numbers of tenants and epochs.
-    fn groups(sizes: &[(usize, usize)]) -> Vec<usize> {
-        let (all, _callers): (Vec<_>, Vec<_>) = sizes.iter().map(|&(t, e)| asked(t, e)).unzip();
-        let mut all = all.into_iter();
-        let mut first = all.next();
-        let mut groups = Vec::new();
-        while let Some(asked) = first {
-            let (group, held) = gather(asked, GROUP_TENANTS_MAX, || all.next());
-            groups.push(group.len());
-            first = held.or_else(|| all.next());
+        fn size_max(&self) -> Size {
+            Self::size(&(10, 2_000))
         }
-        groups
+
+        async fn send(&self, group: Vec<Self::Query>) -> Result<Vec<usize>, RequestFailure> {
+            Ok(vec![group.len(); group.len()])
+        }
     }
 
-    #[test]
-    fn groups_are_bounded_and_drop_no_query() {
-        assert_eq!(groups(&[(1, 0); 600]), [256, 256, 88]);
-        assert_eq!(groups(&[(1_000, 0); 5]), [2, 2, 1]);
-        assert_eq!(groups(&[(1, 0), (5_000, 0), (1, 0), (1, 0)]), [1, 1, 2]);
-        let many = GROUP_EPOCHS_MAX / 2;
-        assert_eq!(groups(&[(1, many), (1, many), (1, 1)]), [2, 1]);
-        assert_eq!(groups(&[(1, GROUP_EPOCHS_MAX + 1), (1, 0)]), [1, 1]);
+    fn batcher(flush: Flush) -> QueryBatcher<Counting> {
+        QueryBatcher::start(Counting, flush, &Supervisor::default())
     }
 
-    #[test]
-    fn cancelled_queries_are_not_sent() {
-        let (first, gone) = asked(1, 0);
-        drop(gone);
-        let (second, _stays) = asked(1, 0);
-        let mut rest = vec![second].into_iter();
-        let (group, held) = gather(first, GROUP_TENANTS_MAX, || rest.next());
-        assert_eq!((group.len(), held.is_some()), (1, false));
+    async fn groups(sizes: &[(usize, usize)]) -> Vec<usize> {
+        let batcher = batcher(Flush::AfterReadyTasks);
+        let replies = join_all(sizes.iter().map(|&size| batcher.ask(size))).await;
+        replies.into_iter().flatten().collect()
+    }
 
-        let (only, gone) = asked(1, 0);
-        drop(gone);
-        assert!(gather(only, GROUP_TENANTS_MAX, || None).0.is_empty());
+    #[tokio::test]
+    async fn groups_are_bounded_and_drop_no_query() {
+        assert_eq!(
+            groups(&[(0, 1); 600]).await,
+            [vec![256; 512], vec![88; 88]].concat()
+        );
+        assert_eq!(groups(&[(0, 1_000); 5]).await, [2, 2, 2, 2, 1]);
+        assert_eq!(
+            groups(&[(0, 1), (0, usize::MAX), (0, 1), (0, 1)]).await,
+            [1, 1, 2, 2]
+        );
+        assert_eq!(groups(&[(5, 1), (5, 1), (1, 1)]).await, [2, 2, 1]);
+        assert_eq!(groups(&[(11, 1), (0, 1)]).await, [1, 1]);
+        assert_eq!(groups(&[(0, 0); 3 * QUEUE_MAX]).await.len(), 3 * QUEUE_MAX);
+    }
+
+    #[tokio::test]
+    async fn cancelled_queries_are_not_sent() {
+        let batcher = batcher(Flush::AtOnce);
+        assert!(batcher.ask((0, 0)).now_or_never().is_none());
+        assert_eq!(batcher.ask((0, 0)).await.ok(), Some(1));
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn idle_threads_do_not_split_the_queries_of_one_task() {
+        for _ in 0..50 {
+            let replies = tokio::spawn(async {
+                let nodes = [Flush::AfterReadyTasks; 3].map(batcher);
+                join_all((0..600).map(|at| nodes[at % 3].ask((0, 0)))).await
+            });
+            for reply in replies.await.expect("joined") {
+                assert_eq!(reply.ok(), Some(200));
+            }
+        }
     }
 }

@@ -13,6 +13,9 @@
     reason = "these are tests"
 )]
 
+#[path = "remote/groups.rs"]
+mod groups;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,7 +29,6 @@ use headcount_model::{
     Aggregate, Batch, BatchId, CounterName, Epoch, Horizon, ItemHash, MeterPageQuery, Partition,
     Partitioning, Period, Quarter, TenantItems, TenantName,
 };
-use headcount_rpc::messages::HASHED_METERS_PATH;
 use headcount_rpc::{
     Answers, ContainsQuery, CountsQuery, Coverage, ListQuery, MeterQuery, Peer, QueryError,
     ReadRequirement, Replica, TenantRange,
@@ -35,6 +37,7 @@ use headcount_rpc_client::{NodeClient, RemoteCounter};
 use headcount_runtime::supervisor::Supervisor;
 use headcount_store::memory::{MemoryReader, MemoryStore};
 use headcount_store::{Store, StoreShape};
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep, timeout};
@@ -387,6 +390,7 @@ fn meter_query(aggregate: Aggregate) -> MeterQuery {
         filter: [].into(),
         after: None,
         limits: (1, 1),
+        top: None,
     };
     MeterQuery {
         question: page.into(),
@@ -394,35 +398,62 @@ fn meter_query(aggregate: Aggregate) -> MeterQuery {
     }
 }
 
-/// The URL of a proxy that misspells the path of hashed measures, so that the node answers 404.
-async fn without_hashed_measures(url: &str) -> String {
-    let node = url.trim_start_matches("http://").to_owned();
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let url = format!("http://{}", listener.local_addr().expect("bound"));
-    tokio::spawn(async move {
-        while let Ok((client, _)) = listener.accept().await {
-            let (mut requests, mut to_client) = client.into_split();
-            let upstream = TcpStream::connect(&node).await.expect("connected");
-            let (mut responses, mut to_node) = upstream.into_split();
-            tokio::spawn(async move { tokio::io::copy(&mut responses, &mut to_client).await });
-            tokio::spawn(async move {
-                let (start, mut buffer) = (format!("POST {HASHED_METERS_PATH}"), [0; 4_096]);
-                while let Ok(length @ 1..) = requests.read(&mut buffer).await {
-                    if buffer[..length].starts_with(start.as_bytes()) {
-                        buffer[start.len() - 1] = b'_';
-                    }
-                    to_node.write_all(&buffer[..length]).await.expect("written");
+/// A proxy in front of a node. Its paths are relative to `/internal/v1/`.
+#[derive(Default)]
+struct Proxy {
+    url: String,
+    /// The paths of all POST requests.
+    paths: Mutex<Vec<String>>,
+    /// A path that the proxy misspells, so that the node answers 404.
+    missing: Mutex<Option<&'static str>>,
+}
+
+impl Proxy {
+    async fn start(url: &str) -> Arc<Self> {
+        let node = url.trim_start_matches("http://").to_owned();
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let proxy = Arc::new(Self {
+            url: format!("http://{}", listener.local_addr().expect("bound")),
+            ..Self::default()
+        });
+        let shared = Arc::clone(&proxy);
+        tokio::spawn(async move {
+            while let Ok((client, _)) = listener.accept().await {
+                let upstream = TcpStream::connect(&node).await.expect("connected");
+                tokio::spawn(Arc::clone(&shared).forward(client, upstream));
+            }
+        });
+        proxy
+    }
+
+    async fn forward(self: Arc<Self>, client: TcpStream, node: TcpStream) {
+        const START: &str = "POST /internal/v1/";
+        let (mut requests, mut to_client) = client.into_split();
+        let (mut responses, mut to_node) = node.into_split();
+        tokio::spawn(async move { tokio::io::copy(&mut responses, &mut to_client).await });
+        let mut buffer = [0; 4_096];
+        while let Ok(length @ 1..) = requests.read(&mut buffer).await {
+            let text = String::from_utf8_lossy(&buffer[..length]).into_owned();
+            if let Some((path, _)) = text
+                .strip_prefix(START)
+                .and_then(|rest| rest.split_once(' '))
+            {
+                self.paths.lock().push(path.to_owned());
+                if *self.missing.lock() == Some(path) {
+                    buffer[START.len()] = b'_';
                 }
-            });
+            }
+            to_node.write_all(&buffer[..length]).await.expect("written");
         }
-    });
-    url
+    }
 }
 
 #[tokio::test]
 async fn an_older_node_answers_sums_but_no_hashed_measures() {
     let (_log, _counter, url) = node().await;
-    let older = without_hashed_measures(&url).await;
+    let proxy = Proxy::start(&url).await;
+    *proxy.missing.lock() = Some("meters/hashed");
+    let older = proxy.url.clone();
     for (url, expected) in [(url, Ok(())), (older, Err(QueryError::Unknown))] {
         let (remote, nothing) = (
             remote("c1", &url, secret(SECRET)),

@@ -31,6 +31,18 @@ pub trait Query: Clone + Send + Sync + 'static {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CountsQuery(pub Arc<[TenantName]>);
 
+impl Serialize for CountsQuery {
+    fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_seq(self.0.iter())
+    }
+}
+
+impl<'de> Deserialize<'de> for CountsQuery {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        Vec::deserialize(from).map(|tenants| Self(tenants.into()))
+    }
+}
+
 impl Query for CountsQuery {
     type Value = Vec<PartitionCounts>;
 

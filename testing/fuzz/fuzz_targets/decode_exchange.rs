@@ -3,13 +3,15 @@
 
 #![cfg_attr(not(test), no_main)]
 
-use headcount_model::Growth;
+use headcount_model::{Growth, MeterAnswer, PartitionCounts};
 use headcount_rpc::messages::{
-    BackupDone, BackupRequest, CountsAnswers, CountsGroup, ForwardedSpend, LossPlan, LossReceipt,
-    LossRequest, Message, NodeCountsGroup, Request, SecretFile, SpendAnswer,
+    BackupDone, BackupRequest, CountsAnswers, CountsGroup, ForwardedSpend, GroupedQuery, LossPlan,
+    LossReceipt, LossRequest, Message, NodeCountsGroup, Outcome, ReadGroup, Request, SecretFile,
+    SpendAnswer,
 };
 use headcount_rpc::{
-    Answer, Contains, ContainsQuery, ListQuery, Listing, Scanned, Status, UsageQuery,
+    Answer, Contains, ContainsQuery, CountsQuery, ListQuery, Listing, MeterQuery, Scanned, Status,
+    UsageQuery,
 };
 
 #[cfg(not(test))]
@@ -25,6 +27,13 @@ pub(crate) fn run(bytes: &[u8]) {
     check::<Answer<Listing>>(bytes);
     check::<Request<UsageQuery>>(bytes);
     check::<Answer<Scanned>>(bytes);
+    check::<ReadGroup>(bytes);
+    check::<GroupedQuery<'_, CountsQuery>>(bytes);
+    check::<Outcome<Vec<PartitionCounts>>>(bytes);
+    check::<GroupedQuery<'_, ListQuery>>(bytes);
+    check::<Outcome<Listing>>(bytes);
+    check::<GroupedQuery<'_, MeterQuery>>(bytes);
+    check::<Outcome<MeterAnswer>>(bytes);
     check::<Status>(bytes);
     check::<Growth>(bytes);
     check::<SecretFile>(bytes);

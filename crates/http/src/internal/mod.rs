@@ -7,6 +7,7 @@
 //!
 //! [`headcount_rpc::messages`] defines the bodies.
 
+mod read_group;
 pub(crate) mod served;
 
 use std::sync::Arc;
@@ -36,17 +37,19 @@ use crate::route_table::RouteTable;
 use crate::routing::routes::Routes;
 use headcount_auth::ClusterSecret;
 use headcount_coordinator::CounterInfo;
+use headcount_model::CounterName;
 use headcount_rpc::messages::{
     CONTAINS_PATH, COUNTER_HEADER, COUNTS_PATH, CountsAnswers, CountsGroup, ERASURE_PATH, Expired,
     GROWTH_PATH, HASHED_METERS_PATH, LIST_PATH, METERS_PATH, Message, NODE_COUNTS_PATH,
-    NodeCountsGroup, Request as Asked, SHAPED_USAGE_PATH, SNAPSHOT_PATH, STATUS_PATH, USAGE_PATH,
-    WAIT_MAX,
+    NODE_LIST_PATH, NODE_METERS_PATH, NODE_REPORTS_PATH, NodeCountsGroup, Request as Asked,
+    SHAPED_USAGE_PATH, SNAPSHOT_PATH, STATUS_PATH, USAGE_PATH, WAIT_MAX,
 };
 use headcount_rpc::{
-    Answer, ContainsQuery, ListQuery, MeterQuery, Peer, QueryError, ReadRequirement, ReplicaQuery,
-    Status, UsageQuery,
+    Answer, ContainsQuery, CountsQuery, ListQuery, MeterQuery, Peer, QueryError, ReadRequirement,
+    ReplicaQuery, Status, UsageQuery,
 };
 use headcount_runtime::supervisor::Supervisor;
+use read_group::post_group;
 use served::ServedCounters;
 
 /// Maximum number of concurrent snapshots. Each snapshot pins the store's files and reads them all.
@@ -102,6 +105,14 @@ impl CounterApp {
         target_counter.ok_or_else(|| self.misdirected())
     }
 
+    /// The counter that a query of a group is meant for.
+    fn named_counter(&self, name: &CounterName) -> Result<Arc<dyn Peer>, QueryError> {
+        let absent = || QueryError::Unreachable(format!("{name} is not at this address any more"));
+        self.counters
+            .named(name.as_str().as_bytes())
+            .ok_or_else(absent)
+    }
+
     #[cold]
     fn misdirected(&self) -> Problem {
         let counters = self.counters.present();
@@ -150,6 +161,19 @@ pub fn counter_routes(app: CounterApp) -> Routes {
     let table = RouteTable::new(Default::default())
         .signed(guard, Method::POST, COUNTS_PATH, post_counts)
         .signed(guard, Method::POST, NODE_COUNTS_PATH, post_node_counts)
+        .signed(
+            guard,
+            Method::POST,
+            NODE_REPORTS_PATH,
+            post_group::<CountsQuery>,
+        )
+        .signed(guard, Method::POST, NODE_LIST_PATH, post_group::<ListQuery>)
+        .signed(
+            guard,
+            Method::POST,
+            NODE_METERS_PATH,
+            post_group::<MeterQuery>,
+        )
         .signed(
             guard,
             Method::POST,
@@ -401,10 +425,7 @@ pub(super) async fn post_node_counts(
 ) -> Result<Response, Problem> {
     let NodeCountsGroup(group) = receive(&app.bodies, &headers, body).await?;
     let answers = group.into_iter().map(async |(name, mut asked)| {
-        let Some(counter) = app.counters.named(name.as_str().as_bytes()) else {
-            let detail = format!("{name} is not at this address any more");
-            return Err(QueryError::Unreachable(detail));
-        };
+        let counter = app.named_counter(&name)?;
         limit_wait(&mut asked.requirement);
         counter.read(&asked.query, &asked.requirement).await
     });
@@ -641,6 +662,9 @@ pub(crate) mod tests {
             for path in [
                 COUNTS_PATH,
                 NODE_COUNTS_PATH,
+                NODE_REPORTS_PATH,
+                NODE_LIST_PATH,
+                NODE_METERS_PATH,
                 CONTAINS_PATH,
                 LIST_PATH,
                 USAGE_PATH,

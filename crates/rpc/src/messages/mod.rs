@@ -7,6 +7,9 @@
 //! |---|---|---|
 //! | `POST /counts` | [`CountsGroup`] | [`CountsAnswers`] |
 //! | `POST /node/counts` | [`NodeCountsGroup`] | [`CountsAnswers`] |
+//! | `POST /node/reports` | [`ReadGroup`] of `CountsQuery` | [`ReadGroup`] of [`Outcome`] |
+//! | `POST /node/list` | [`ReadGroup`] of `ListQuery` | the same |
+//! | `POST /node/meters` | [`ReadGroup`] of `MeterQuery` | the same |
 //! | `POST /contains` | [`Request`]`<ContainsQuery>` | [`Answer`]`<Contains>` |
 //! | `POST /list` | [`Request`]`<ListQuery>` | [`Answer`]`<Listing>` |
 //! | `POST /usage` | [`Request`]`<UsageQuery>` | [`Answer`]`<Scanned>` |
@@ -35,6 +38,7 @@
 mod group;
 mod loss;
 mod node_group;
+mod read_group;
 pub(crate) mod spend;
 #[cfg(test)]
 mod tests;
@@ -43,6 +47,7 @@ pub use group::{CountsAnswers, CountsGroup};
 pub use headcount_model::LimitMeasure;
 pub use loss::{Loss, LossPlan, LossReceipt, LossRequest, NotLost};
 pub use node_group::NodeCountsGroup;
+pub use read_group::{GroupPart, GroupedQuery, Outcome, ReadGroup};
 pub use spend::{ForwardedLimit, ForwardedSpend, SpendAnswer, SpendDecision, Verdict};
 
 use std::time::Duration;
@@ -57,6 +62,12 @@ use headcount_model::{CounterName, Horizon, Partition, Service};
 pub const COUNTS_PATH: &str = "/internal/v1/counts";
 /// The path of queries for counts to several counters of one node.
 pub const NODE_COUNTS_PATH: &str = "/internal/v1/node/counts";
+/// The path of grouped barrier reports and polls. Release 0.7 lacks this path and the next two.
+pub const NODE_REPORTS_PATH: &str = "/internal/v1/node/reports";
+/// The path of grouped queries for lists of tenants.
+pub const NODE_LIST_PATH: &str = "/internal/v1/node/list";
+/// The path of grouped quick queries about readings.
+pub const NODE_METERS_PATH: &str = "/internal/v1/node/meters";
 /// The path of queries for one item.
 pub const CONTAINS_PATH: &str = "/internal/v1/contains";
 /// The path of queries for a list of tenants.
@@ -99,7 +110,7 @@ pub const COUNTER_HEADER: &str = "headcount-counter";
 /// The `type` of the problem by which a counter reports that its store can't be read.
 pub const STORE_PROBLEM: &str = "urn:headcount:problem:store-unreadable";
 
-/// Maximum queries in one request for counts.
+/// Maximum queries in one request.
 pub const GROUP_QUERIES_MAX: usize = 256;
 
 /// Maximum tenants in one request for counts, unless a single query names more.
