@@ -21,6 +21,7 @@ use headcount_model::{
     Acceptance, BatchId, CounterName, Epoch, LossId, Requirement, Sequence, Token,
 };
 use headcount_rpc::messages::{Loss, LossPlan};
+use headcount_runtime::clock::now_ns;
 use headcount_telemetry as telemetry;
 use losses::{Aftermath, PlanInput};
 
@@ -46,6 +47,19 @@ impl Default for MaintainOptions {
             uncovered_min: Duration::from_secs(5),
             timeout: Duration::from_secs(10),
         }
+    }
+}
+
+/// The time until the wall clock's next multiple of `interval`. The partitions of a process thus
+/// poll together, and share their requests.
+fn until_next_round(now_ns: u128, interval: Duration) -> Duration {
+    let past_ns = now_ns.checked_rem(interval.as_nanos()).unwrap_or(0);
+    let left = interval.saturating_sub(Duration::from_nanos(past_ns as u64));
+    // A timer that runs ahead of the wall clock must not cause two rounds.
+    if left < interval / 10 {
+        left + interval
+    } else {
+        left
     }
 }
 
@@ -125,7 +139,7 @@ impl Coordinator {
     pub async fn maintain(&self, options: MaintainOptions) {
         let rounds = async {
             loop {
-                tokio::time::sleep(options.interval).await;
+                tokio::time::sleep(until_next_round(now_ns(), options.interval)).await;
                 self.inner.reader.session.raise_floor();
                 self.inner.reader.poll_counters(options.timeout).await;
                 self.inner.members.learn_erased().await;
@@ -390,5 +404,19 @@ impl Coordinator {
             .collect_reports(&members, deadline, false, |_| false)
             .await?;
         Ok(losses::aftermath(&members.names(), counters, &reports))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rounds_coincide_whenever_the_previous_rounds_ended() {
+        let next_ms = |now_ms: u128| {
+            now_ms + until_next_round(now_ms * 1_000_000, Duration::from_secs(1)).as_millis()
+        };
+        assert_eq!([6_999, 7_000, 7_003, 7_850].map(next_ms), [8_000; 4]);
+        assert_eq!(until_next_round(7, Duration::ZERO), Duration::ZERO);
     }
 }
