@@ -3,9 +3,13 @@
 //! Invariant: whatever the threads do, a reader sees whole commits, and each key is in exactly one
 //! place.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use headcount_model::{ItemHash, Partition, Partitioning, TenantItems, TenantName};
+use headcount_model::{
+    Decimal, GroupName, ItemHash, LimitMeasure, MeterQuestion, Partition, Partitioning, Scope,
+    TenantItems, TenantName, TotalsOf, Version,
+};
 use headcount_store::disk::sim_disk::SimDisk;
 use headcount_store::disk::{DiskOptions, DiskReader, DiskStore};
 use headcount_store::{Store, StoreReader, StoreShape};
@@ -130,4 +134,51 @@ pub fn look_ups_beside_a_writer() {
 /// A snapshot has the keys of one commit while compactions remove the files that it reads.
 pub fn snapshots_beside_a_writer() {
     beside_a_writer(recount);
+}
+
+/// Reads the sum of a window that moves with each commit, and of a period that is new after each
+/// fourth commit. Reading `n` has the time `n` and the amount 1.
+fn read_totals(reader: &DiskReader) -> u64 {
+    let ([tenant, _], committed) = (tenants(), reader.committed());
+    let count = committed.reading_ids();
+    let periods = [[count / 2, count + 2], [0, (1 + count / 4) << 32]];
+    let scope = |period| Arc::new(Scope::new("m".into(), LimitMeasure::Sum, period, [].into()));
+    let question = TotalsOf::new(tenant, periods.map(scope).into(), [].into());
+    let pending = reader.meters(&committed, &MeterQuestion::Totals(question.into()));
+    drop(committed);
+    let answer = pending.finish().and_then(|scan| scan.finish());
+    let totals = answer.expect("read").totals;
+    for (at, [from, _]) in periods.into_iter().enumerate() {
+        // A store declines a total that the other reader is seeding.
+        let expected = Decimal::from((count - from).cast_signed());
+        assert_eq!(totals[at].unwrap_or(expected), expected, "from {from}");
+    }
+    count
+}
+
+/// Running totals count each line once while they are seeded and moved beside commits and flushes.
+pub fn totals_beside_a_writer() {
+    const READINGS: u64 = 11;
+    let ((mut store, background), [tenant, _]) = (open(&SimDisk::default()), tenants());
+    let readers = [(); 2].map(|()| {
+        let reader = store.reader();
+        thread::spawn(move || while read_totals(&reader) < READINGS {})
+    });
+    for number in 0..READINGS {
+        let version = Version::new((0, number), &mut [("m", 1.into())], &mut [("d", "x")]);
+        let group = GroupName::of_reading(tenant.tenant(), &version.expect("valid"), None);
+        for group in [group.ids(), group] {
+            let added = store.insert(Partition(0), &group, &[item(number)]);
+            added.expect("inserted");
+        }
+        store.commit().expect("committed");
+    }
+    for reader in readers {
+        reader.join().expect("a reader ends");
+    }
+    read_totals(&store.reader());
+    drop(store);
+    for thread in background {
+        thread.join().expect("the thread ends");
+    }
 }

@@ -29,6 +29,11 @@ fn snapshots_have_each_key_once() {
 }
 
 #[test]
+fn running_totals_count_each_line_once() {
+    check(200, store::totals_beside_a_writer);
+}
+
+#[test]
 fn no_wake_up_is_lost() {
     check(5_000, wake_ups::commits_wake_the_queries_that_lack_them);
     check(2_000, wake_ups::an_end_reaches_every_query);
