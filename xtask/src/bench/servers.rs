@@ -1,7 +1,7 @@
 //! The servers under load, apart from the cluster: how each is started, loaded and stopped.
 //!
 //! Invariant: every server has synced a write to disk before it acknowledges it, and
-//! has the fastest settings that were found for that (docs/performance/README.md).
+//! has the fastest settings that were found for that (docs/performance/method.md).
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

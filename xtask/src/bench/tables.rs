@@ -7,7 +7,11 @@ use super::plan::{Line, Plan, Table};
 use super::results::{Results, Summary, summary};
 
 /// The pages that have tables.
-pub const PAGES: [&str; 2] = ["README.md", "docs/performance/README.md"];
+pub const PAGES: [&str; 3] = [
+    "README.md",
+    "docs/performance/README.md",
+    "docs/performance/method.md",
+];
 
 const START: &str = "<!-- bench: ";
 const END: &str = "<!-- end -->";
