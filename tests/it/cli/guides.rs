@@ -33,6 +33,10 @@ impl Shell {
 /// Follows a page against a new service, in an empty directory.
 fn follow(page: &str) -> Shell {
     let (node, dir) = (Node::start(&[]), tempfile::tempdir().expect("a directory"));
+    if page == BILLING {
+        let script = include_str!("../../../examples/billed-users.sh");
+        std::fs::write(dir.path().join("billed-users.sh"), script).expect("a copy");
+    }
     let shell = Shell { node, dir };
     let (mut printed, mut compared) = (String::new(), 0);
     for block in page.split("```").skip(1).step_by(2) {
@@ -42,8 +46,8 @@ fn follow(page: &str) -> Shell {
                 assert!(printed.ends_with(expected), "{printed}is not\n{expected}");
                 compared += 1;
             }
-            // clients/tests/test_limits_guide.py runs these blocks.
-            ("python", _) if page == LIMITS => {}
+            // clients/tests/test_limits_guide.py and test_billing_guide.py run these blocks.
+            ("python", _) if page == LIMITS || page == BILLING => {}
             (language, _) => panic!("a block of {language} is not checked"),
         }
     }
@@ -161,4 +165,12 @@ fn the_retention_job_is_safe_to_repeat_after_a_crash() {
 #[test]
 fn the_guide_to_undoing_is_true() {
     follow(include_str!("../../../docs/guides/undoing.md"));
+}
+
+#[test]
+fn the_guide_to_upgrading_has_every_batch_format() {
+    let page = include_str!("../../../docs/operating/upgrading.md");
+    for version in 2..=headcount_log::wire::VERSION_READ_MAX {
+        assert!(page.contains(&format!("\n| {version} | ")), "{version}");
+    }
 }
