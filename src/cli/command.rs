@@ -38,7 +38,11 @@ Load a file, and ask again:
   headcount count asd
 
 Write every tenant's count to a file:
-  headcount export > counts.csv";
+  headcount export > counts.csv
+
+Load readings, and bill May's tokens:
+  headcount load calls.csv --time-column at --value-column tokens
+  headcount close books --meter tokens --from 2025-05-01 --to 2025-06-01";
 
 /// Counts distinct ids and sums amounts per tenant, exactly once, for usage billing and active
 /// users.
@@ -153,7 +157,7 @@ Active users on each day of this month:
 Users of the last 30 days, on each day of this month:
   headcount usage acme --step day --window 30
 
-Billable events of all tenants in May:
+New users of all tenants in May:
   headcount usage --from 2025-05-01 --to 2025-06-01 --measure new --format csv
 
 Tokens by model on each day of this month:
@@ -168,7 +172,7 @@ Tokens by model, over all tenants:
 Users who spent tokens this month, for each tenant:
   headcount usage --meter tokens --measure distinct --of user")]
     Usage(UsageArgs),
-    /// Print retention: how many of a tenant's new ids came back later.
+    /// Print user retention: how many of a tenant's new ids came back later.
     ///
     /// With --step month, for example, January's cohort is the ids first seen in January, and its
     /// column +2 shows the share of those ids seen in March. The average is weighted by cohort
@@ -261,8 +265,9 @@ Count a list of ids for one tenant:
     Load(LoadArgs),
     /// Permanently remove ids from the count and from every period; safe to run again.
     ///
-    /// A voided id never counts again, even if it is posted later. To undo a wrong load and load
-    /// the same ids again, use `headcount erase --reopen` instead.
+    /// A voided id never counts again, even if it is posted later. To correct readings, load them
+    /// again with a greater --revision instead. To undo a wrong load of items or events and load
+    /// the same ids again, use `headcount erase --reopen`.
     ///
     /// Pass either a tenant and its ids, or files, which are read as by `headcount load`. A mix of
     /// the two is refused, so use --tenant and --id for names that look like files. The API key

@@ -115,8 +115,6 @@ pub enum ScopeArg {
     /// All other scopes, for all tenants.
     Admin,
     /// Void ids, erase and reopen tenants, and purge and expire if the key is for all tenants.
-    /// Releases before 0.3 can't read a keys file with this scope, so upgrade all coordinators
-    /// first.
     Delete,
 }
 

@@ -231,8 +231,8 @@ pub struct StoreArgs {
     /// The data directory.
     #[command(flatten)]
     pub dir: DataDirArgs,
-    /// Memory budget for storage. Up to half buffers recent items; the rest holds filters and
-    /// cached counts.
+    /// Memory for storage. Up to half buffers recent items; the rest holds filters and
+    /// cached counts. This is not a cap: with readings, each MiB can cost up to 3.5 MiB.
     #[arg(long, env, value_name = "SIZE", default_value = "128MiB",
           value_parser = size("MiB", MIB..=MEMORY_BYTES_MAX))]
     pub memory_mb: usize,
@@ -304,7 +304,7 @@ pub struct ApiArgs {
     #[command(flatten)]
     pub keys: KeysFileArgs,
     /// Accept requests from other machines even though there are no API keys. Anyone who reaches
-    /// the service can then read, post and erase.
+    /// the service can then read, post, erase and expire.
     #[arg(long, env, value_name = "BOOL", default_value = "false", num_args = 0..=1,
           default_missing_value = "true", action = ArgAction::Set)]
     pub insecure: bool,

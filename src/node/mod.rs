@@ -1,6 +1,7 @@
 //! The composition root: assembles the parts of a node, runs them, and shuts them down in order.
 //!
-//! Invariant: only this module names concrete stores and logs.
+//! Invariant: only this module names concrete stores. Only this module and the crate `cluster`
+//! name concrete logs.
 
 mod backup;
 mod broker_watch;
