@@ -2,16 +2,16 @@
 //!
 //! Invariant: every command is in one group, and no line of an example is wrapped.
 
-use clap::Command;
 use clap::builder::StyledStr;
+use clap::{Arg, Command};
 
 /// The headings, each with its commands.
-const GROUPS: [(&str, &str); 5] = [
+const GROUPS: [(&str, &str); 8] = [
     ("Run", "serve demo coordinator counter"),
-    (
-        "Count",
-        "add load spend count usage cohorts readings close tenants export void erase expire purge",
-    ),
+    ("Send", "add load"),
+    ("Read", "count usage cohorts readings tenants export"),
+    ("Bill", "spend close"),
+    ("Delete", "void erase expire purge"),
     (
         "Operate",
         "status health key backup restore placement repartition cluster bench",
@@ -21,6 +21,25 @@ const GROUPS: [(&str, &str); 5] = [
         "verify salvage accept-loss skip-poison remake-queue remove-counter",
     ),
     ("Get help", "completions man help"),
+];
+
+/// The headings of `serve --help`, each with its flags. Flags without a heading come first.
+const SERVE_GROUPS: [(&str, &str); 4] = [
+    ("Monitoring", "probe-listen audit-file log log-format"),
+    (
+        "Security",
+        "tls-cert-file tls-key-file cors-origins hosts keys-file insecure cluster-secret-file",
+    ),
+    (
+        "Connections",
+        "connections-max address-connections-max idle-timeout-ms shutdown-delay-ms \
+         drain-timeout-ms",
+    ),
+    (
+        "Posts",
+        "items-max body-bytes-max bodies-bytes-max body-timeout-ms accept-timeout-ms \
+         waiting-bytes-max waiting-posts-max batch-bytes-max date-items reading-ids",
+    ),
 ];
 
 const HEAD: &str = "{before-help}{about-with-newline}\n{usage-heading} {usage}\n\n";
@@ -36,7 +55,18 @@ pub(super) fn laid_out(parser: Command) -> Command {
         );
     }
     body += &format!("{bold}Options:{bold:#}\n{{options}}");
+    let parser = parser.mut_subcommand("serve", |serve| serve.mut_args(with_heading));
     with_examples(parser, &body)
+}
+
+/// Puts a flag of `serve` under its heading.
+fn with_heading(arg: Arg) -> Arg {
+    for (heading, flags) in SERVE_GROUPS {
+        if flags.split(' ').any(|flag| arg.get_long() == Some(flag)) {
+            return arg.help_heading(heading);
+        }
+    }
+    arg
 }
 
 /// The commands with these names, as clap would list them.
@@ -78,6 +108,18 @@ mod tests {
         all.sort_unstable();
         grouped.sort_unstable();
         assert_eq!(grouped, all);
+    }
+
+    #[test]
+    fn serve_shows_its_main_settings_first() {
+        let mut parser = laid_out(CommandLine::command());
+        let serve = parser.find_subcommand_mut("serve").expect("a command");
+        let help = serve.render_help().to_string();
+        let (first, grouped) = help.split_once("\nMonitoring:").expect("a heading");
+        assert!(first.contains("--data-dir <"), "{help}");
+        for flag in SERVE_GROUPS.iter().flat_map(|(_, flags)| flags.split(' ')) {
+            assert!(grouped.contains(&format!("--{flag} ")), "{flag}");
+        }
     }
 
     #[test]
