@@ -143,7 +143,10 @@ async fn bench(args: &cli::BenchArgs, format: ErrorFormat) -> ExitCode {
     if IS_UNOPTIMIZED && ended.is_ok() {
         format.warning(UNOPTIMIZED);
     }
-    done(ended, format)
+    if let Ok(Some(warning)) = &ended {
+        format.warning(warning);
+    }
+    done(ended.map(drop), format)
 }
 
 /// Runs the whole service. Boxing lets `serve` and `demo` share one compiled copy.

@@ -104,7 +104,7 @@ pub enum BenchError {
 }
 
 /// Generates load on the coordinator at `url` and writes the results to `output`. An empty `key`
-/// sends no API key.
+/// sends no API key. Returns a warning if the results would mislead.
 ///
 /// # Errors
 /// Nothing could be measured, or the counts are wrong.
@@ -113,7 +113,7 @@ pub async fn run(
     key: &str,
     options: &BenchOptions,
     output: &mut impl Write,
-) -> Result<(), BenchError> {
+) -> Result<Option<String>, BenchError> {
     if options.consistency.is_some() && options.work.posts() {
         return Err(BenchError::Consistency);
     }
@@ -167,7 +167,8 @@ pub async fn run(
     };
     output.write_all(text.as_bytes())?;
     output.flush()?;
-    checked.map_or(Ok(()), check::Checked::verdict)
+    checked.map_or(Ok(()), check::Checked::verdict)?;
+    Ok(report::empty_reads_warning(options, &run.stats))
 }
 
 /// The warm-up and the length of a run.

@@ -90,6 +90,27 @@ fn check_summary(checked: &Checked) -> String {
     }
 }
 
+/// A warning for a run whose reads all came back empty, which is much cheaper than real reads.
+pub(super) fn empty_reads_warning(options: &BenchOptions, stats: &LoadStats) -> Option<String> {
+    if options.work.posts() || stats.requests == 0 || stats.found_items {
+        return None;
+    }
+    let advice = match &options.prefix {
+        None => "without --prefix, the tenants have new, random names; post with `headcount bench \
+                 --prefix demo`, then read with the same --prefix"
+            .to_owned(),
+        Some(_) if options.work == RequestKind::Listings && options.tenants == 1 => {
+            "each page begins after the only tenant; post and read with more --tenants".to_owned()
+        }
+        Some(prefix) => format!(
+            "the tenants {prefix}-t… that were read have no items; first post with `headcount \
+             bench --prefix {prefix} --tenants {}`",
+            options.tenants
+        ),
+    };
+    Some(format!("only empty reads were measured: {advice}"))
+}
+
 /// Seconds, rounded down to milliseconds.
 fn seconds(time: Duration) -> f64 {
     time.as_millis() as f64 / 1_000.0
@@ -306,6 +327,26 @@ mod tests {
         assert!(text.contains("in doubt"), "{text}");
         assert!(!text.contains("refused"), "{text}");
         assert!(text.contains("all 1,000 tenants are exact"), "{text}");
+    }
+
+    #[test]
+    fn the_warning_of_empty_reads_names_their_cause() {
+        let warning = |flags: &str, requests, found_items| {
+            let options = parse(&flags.split(' ').collect::<Vec<_>>()).expect("valid");
+            let mut stats = LoadStats::new(1).expect("statistics");
+            (stats.requests, stats.found_items) = (requests, found_items);
+            empty_reads_warning(&options, &stats)
+        };
+        for (flags, words) in [
+            ("--work counts", "without --prefix"),
+            ("--work listings --prefix p", "--prefix p --tenants 1000"),
+            ("--work listings --prefix p --tenants 1", "more --tenants"),
+        ] {
+            assert!(warning(flags, 1, false).expect(flags).contains(words));
+            assert_eq!(warning(flags, 1, true), None);
+            assert_eq!(warning(flags, 0, false), None);
+        }
+        assert_eq!(warning("--work items", 1, false), None);
     }
 
     #[test]

@@ -82,6 +82,13 @@ pub(super) fn is_exact(body: &[u8]) -> bool {
     body.windows(EXACT.len()).rev().any(|part| part == EXACT)
 }
 
+/// Whether a count, or a page of tenants, has a count above 0.
+pub(super) fn has_items(body: &[u8]) -> bool {
+    const COUNT: &[u8] = b"\"count\":";
+    body.windows(COUNT.len() + 1)
+        .any(|part| matches!(part.strip_prefix(COUNT), Some([b'1'..=b'9'])))
+}
+
 /// The detail of an unsuccessful response, in one line.
 pub(super) fn detail(body: &[u8]) -> String {
     let problem: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
@@ -136,6 +143,18 @@ mod tests {
             head(b"SSH-2.0-x\r\n"),
             Err(ResponseError::NotHttp(_))
         ));
+    }
+
+    #[test]
+    fn only_a_positive_count_means_items() {
+        for (body, expected) in [
+            (r#"{"count":10,"exact":true}"#, true),
+            (r#"{"count":0,"exact":true}"#, false),
+            (r#"{"tenants":[{"count":0},{"count":9}]}"#, true),
+            (r#"{"tenants":[],"exact":true}"#, false),
+        ] {
+            assert_eq!(has_items(body.as_bytes()), expected, "{body}");
+        }
     }
 
     #[test]

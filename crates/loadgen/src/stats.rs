@@ -32,6 +32,9 @@ pub(super) struct LoadStats {
     pub(super) in_doubt: u64,
     /// Number of reconnections in the whole run.
     pub(super) reconnects: u64,
+    /// Whether any read of the whole run found a tenant with items.
+    #[serde(skip)]
+    pub(super) found_items: bool,
     /// Time of the last measured response.
     #[serde(skip)]
     pub(super) last: Duration,
@@ -58,6 +61,7 @@ impl LoadStats {
             refused: 0,
             in_doubt: 0,
             reconnects: 0,
+            found_items: false,
             last: Duration::ZERO,
             latency,
             acked: vec![0; tenants as usize],
@@ -79,6 +83,7 @@ impl LoadStats {
         self.refused += other.refused;
         self.in_doubt += other.in_doubt;
         self.reconnects += other.reconnects;
+        self.found_items |= other.found_items;
         self.last = self.last.max(other.last);
         for (sum, part) in [
             (&mut self.acked, &other.acked),

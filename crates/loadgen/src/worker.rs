@@ -18,7 +18,7 @@ use tokio::sync::Semaphore;
 use super::BenchError;
 use super::connection::{HttpConnection, RequestError};
 use super::generator::{Recipe, RequestGenerator};
-use super::response::{detail, is_exact};
+use super::response::{detail, has_items, is_exact};
 use super::schedule::{Length, Schedule, Window};
 use super::stats::LoadStats;
 
@@ -154,6 +154,12 @@ impl Worker {
     async fn until_done(&mut self, started: Duration) -> Option<bool> {
         loop {
             let asked = self.connection.ask(self.generator.request()).await;
+            if let Ok(answer) = &asked
+                && !self.shared.recipe.options.work.posts()
+            {
+                let mut stats = self.stats.borrow_mut();
+                stats.found_items = stats.found_items || has_items(answer.body);
+            }
             let pause = match asked.map(|answer| self.shared.meaning(&answer)) {
                 Ok(Ok(Meaning::Done { exact })) => return Some(exact),
                 Ok(Ok(Meaning::TryAgain(pause))) => {

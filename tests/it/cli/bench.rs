@@ -169,7 +169,16 @@ async fn an_open_loop_keeps_its_rate() {
 #[tokio::test(flavor = "multi_thread")]
 async fn counts_are_read() {
     let node = Node::start(&[]);
-    let flags = ["--work", "counts", "--duration-s", "0.3"];
+    report(&bench(
+        node.url(),
+        &["--prefix=p", "--tenants=1", "--requests=1"],
+    ));
+    let flags = [
+        "--work=counts",
+        "--prefix=p",
+        "--tenants=1",
+        "--duration-s=0.3",
+    ];
     let read = report(&bench(node.url(), &flags));
     assert_eq!(read["work"], "counts");
     assert!(number(&read, "requests") > 0.0, "{read}");
@@ -181,6 +190,28 @@ async fn counts_are_read() {
         &[&flags[..], &["--consistency", "eventual"]].concat(),
     ));
     assert_eq!(weak["not_exact"], weak["requests"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reads_that_find_nothing_succeed_with_a_warning() {
+    let node = Node::start(&[]);
+    let small = ["--tenants=5", "--requests=50", "--connections=2"];
+    let bench = |flags: &[&str]| bench(node.url(), &[&small, flags].concat());
+    report(&bench(&["--prefix=full"]));
+    for work in ["--work=counts", "--work=listings"] {
+        report(&bench(&[work, "--prefix=full"]));
+        for (ran, words) in [
+            (bench(&[work]), "without --prefix"),
+            (bench(&[work, "--prefix=empty"]), "bench --prefix empty"),
+        ] {
+            assert_eq!(ran.status.code(), Some(0), "{}", ran.stderr);
+            let read: Value = serde_json::from_str(&ran.stdout).expect("JSON");
+            assert_eq!(read["requests"], 50);
+            let line = ran.stderr.lines().last().expect("a warning");
+            let told: Value = serde_json::from_str(line).expect("JSON");
+            assert!(told["warning"].to_string().contains(words), "{told}");
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
