@@ -3,6 +3,7 @@
 //! Invariant: boundary k is `from` plus k steps, never the one before plus a step, so the 31st
 //! survives February. For events every boundary is on a quarter-hour, or the period is refused.
 
+use std::borrow::Cow;
 use std::num::NonZero;
 use std::str::FromStr;
 
@@ -417,14 +418,14 @@ fn moment(
 }
 
 /// Restores the `+` of an offset, which a URL turns into a space unless it is encoded.
-fn with_plus(text: &str) -> String {
+fn with_plus(text: &str) -> Cow<'_, str> {
     match text.rsplit_once(' ') {
         Some((time, offset))
             if time.contains(':') && offset.starts_with(|first: char| first.is_ascii_digit()) =>
         {
-            format!("{time}+{offset}")
+            format!("{time}+{offset}").into()
         }
-        _ => text.to_owned(),
+        _ => text.into(),
     }
 }
 
