@@ -4,9 +4,10 @@
 //! of memory that other shares hold.
 //!
 //! A read also takes permits from global pools: for a barrier, for a request to a counter, for
-//! waiting there, and for the disk. The limit here is at most half of each pool. The counters
+//! waiting there, and for the disk. A share's limits together fill no pool. The counters
 //! schedule the scans themselves, because only a counter knows whether a scan is long. Reads of
-//! totals need no scan, and have separate permits so that they never queue behind scans.
+//! totals need no scan, and have separate permits so that they never queue behind scans. So do
+//! turns of spends.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -29,6 +30,10 @@ const SHARE_READS_MAX: usize = 32;
 /// The corresponding limit for reads of totals, which take milliseconds.
 const SHARE_TOTALS_MAX: usize = 8;
 
+/// The corresponding limit for the questions of turns. One key usually spends for all tenants, and
+/// in a cluster each question takes a round trip.
+const SHARE_TURNS_MAX: usize = 32;
+
 /// Maximum memory for the large reads of one share, in bytes. The global limit is twice as much.
 pub(crate) const SHARE_BYTES_MAX: usize = 64 << 20;
 
@@ -40,6 +45,7 @@ const WAIT_MAX: Duration = Duration::from_millis(TIMEOUT_MS_MAX);
 pub(crate) enum Lane {
     Scans,
     Totals,
+    Turns,
     /// A permit for each byte.
     Memory,
     /// A permit for each byte that a ranking or a total keeps between pages. These reads hold the
@@ -138,6 +144,7 @@ impl UsageReads {
         let permits = Arc::new(Semaphore::new(match share.1 {
             Lane::Scans => SHARE_READS_MAX,
             Lane::Totals => SHARE_TOTALS_MAX,
+            Lane::Turns => SHARE_TURNS_MAX,
             Lane::Memory | Lane::FoldMemory => SHARE_BYTES_MAX,
         }));
         shares.insert(share, Arc::downgrade(&permits));

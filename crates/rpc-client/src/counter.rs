@@ -136,7 +136,11 @@ impl RemoteCounter {
             let permit = self.permits.early(wait, deadline).await?;
             self.send(permit, query, requirement, wait).await
         };
-        let grouped = |subject| self.send_grouped(None, subject, query, requirement, wait);
+        let grouped = |subject| async {
+            let permit = unconstrained(self.permits.early(wait, deadline)).await?;
+            self.send_grouped(permit, subject, query, requirement, wait)
+                .await
+        };
         let answer = self
             .route(query, requirement, !wait.is_zero(), grouped, alone)
             .await?;
@@ -160,7 +164,7 @@ impl RemoteCounter {
         };
         let grouped = |subject| async {
             // A forced yield would split the reports of a task that asks many partitions.
-            let permit = Some(unconstrained(self.permits.proving(deadline)).await?);
+            let permit = unconstrained(self.permits.proving(deadline)).await?;
             self.send_grouped(permit, subject, query, requirement, time_until(deadline))
                 .await
         };
@@ -204,7 +208,7 @@ impl RemoteCounter {
     /// Sends a query with the next group. Returns `None` if the query must be sent alone.
     async fn send_grouped<Q: RemoteQuery>(
         &self,
-        permit: Option<OwnedSemaphorePermit>,
+        permit: OwnedSemaphorePermit,
         subject: Subject,
         query: &Q,
         requirement: &ReadRequirement,

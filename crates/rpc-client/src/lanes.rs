@@ -166,7 +166,7 @@ pub(crate) struct GroupedRead {
     /// The lane records stragglers itself, because their callers are often gone by then.
     pub stragglers: Arc<Stragglers>,
     /// Held until the request has ended.
-    pub permit: Option<OwnedSemaphorePermit>,
+    pub permit: OwnedSemaphorePermit,
 }
 
 impl Lane for ReadLane {
@@ -174,8 +174,8 @@ impl Lane for ReadLane {
     /// The encoded outcome, or `None` if the caller must send the query alone.
     type Reply = Option<GroupPart>;
 
-    // Waiting for an earlier group would add a round trip.
-    const IN_FLIGHT_MAX: usize = 64;
+    // Waiting for an earlier group would add a round trip. A counter's permits run out first.
+    const IN_FLIGHT_MAX: usize = 256;
 
     fn size(read: &GroupedRead) -> Size {
         Size {

@@ -128,6 +128,18 @@ pub(crate) fn older_format(app: &App) -> Option<String> {
     ))
 }
 
+fn lane_of(question: &MeterQuestion) -> Lane {
+    let scans = |page: &MeterPageQuery| {
+        !page.aggregate.adds() || !page.by.is_empty() || !page.filter.is_empty()
+    };
+    match question {
+        MeterQuestion::Totals(_) => Lane::Turns,
+        MeterQuestion::List(_) => Lane::Scans,
+        _ if question.page().is_some_and(scans) => Lane::Scans,
+        _ => Lane::Totals,
+    }
+}
+
 impl MeterReads<'_> {
     fn partitions(self) -> usize {
         self.app.coordinator.partitioning().count().into()
@@ -320,13 +332,10 @@ impl MeterReads<'_> {
         {
             return Err(Problem::older_counter(why));
         }
-        let scans = |page: &MeterPageQuery| {
-            !page.aggregate.adds() || !page.by.is_empty() || !page.filter.is_empty()
-        };
-        let is_scan =
-            matches!(question, MeterQuestion::List(_)) || question.page().is_some_and(scans);
-        let lane = if is_scan { Lane::Scans } else { Lane::Totals };
-        let turn = self.app.usage_reads.admit((query.share(), lane), options);
+        let turn = self
+            .app
+            .usage_reads
+            .admit((query.share(), lane_of(question)), options);
         self.caller.unless_gone(turn).await?
     }
 
@@ -350,7 +359,18 @@ impl MeterReads<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headcount_model::{Aggregate, Period, Quarter};
+    use headcount_model::{Aggregate, Period, Quarter, TotalsOf};
+
+    #[test]
+    fn turns_do_not_queue_behind_other_look_ups() {
+        let tenant = TenantName::new("t").expect("valid");
+        let turn = TotalsOf::new(tenant.clone(), Vec::new(), [].into());
+        let both = [
+            MeterQuestion::Totals(turn.into()),
+            MeterQuestion::ById(tenant, [].into()),
+        ];
+        assert_eq!(both.each_ref().map(lane_of), [Lane::Turns, Lane::Totals]);
+    }
 
     #[test]
     fn a_page_shrinks_only_as_far_as_its_memory_needs() {

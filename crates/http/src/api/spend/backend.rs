@@ -1,7 +1,7 @@
 //! The reads and writes of a turn of spends.
 //!
-//! Invariant: the reads keep to the limits of all other reads of the key, and do not end when a
-//! client disconnects, because they serve the other spends of the turn too.
+//! Invariant: the reads keep to the key's share of reads, and do not end when a client
+//! disconnects, because they serve the other spends of the turn too.
 
 use std::time::Duration;
 
