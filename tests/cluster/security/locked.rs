@@ -14,9 +14,12 @@ use crate::wait;
 const COUNTERS: [&str; 2] = ["c1", "c2"];
 
 /// The routes between nodes below `/internal/v1/`, and whether a counter or a coordinator has each.
-const INTERNAL: [(Method, &str, bool); 16] = [
+const INTERNAL: [(Method, &str, bool); 19] = [
     (Method::POST, "counts", true),
     (Method::POST, "node/counts", true),
+    (Method::POST, "node/reports", true),
+    (Method::POST, "node/list", true),
+    (Method::POST, "node/meters", true),
     (Method::POST, "usage", true),
     (Method::POST, "erasure", true),
     (Method::POST, "contains", true),

@@ -29,8 +29,9 @@ const OUTCOMES_BYTES_MAX: usize = 4 << 20;
 /// because an overloaded process misses ticks, and so gives its queries more time.
 const IDLE_TICKS_MAX: u32 = 5;
 
-/// A group ends this many ticks after its first outcome, even if queries keep finishing.
-const TICKS_MAX: u32 = 20;
+/// A group ends this many ticks after its first outcome, even if queries keep finishing. That is
+/// within the 250 ms that a coordinator waits beyond a read's deadline.
+const TICKS_MAX: u32 = 10;
 
 /// A query that may arrive in a group.
 pub(super) trait Grouped: ReplicaQuery + Message {
@@ -141,8 +142,8 @@ mod tests {
         assert_eq!(stragglers::<MeterQuery>(&[100, 0, 15, 30]).await, [0]);
         assert_eq!(stragglers::<MeterQuery>(&[500, 900, 2_000]).await, [2]);
         assert_eq!(stragglers::<CountsQuery>(&[500, 570, 640, 900]).await, [3]);
-        let trickle = [0, 70, 140, 210, 280, 350, 420];
-        assert_eq!(stragglers::<CountsQuery>(&trickle).await, [6]);
+        let trickle = [0, 70, 140, 210];
+        assert_eq!(stragglers::<CountsQuery>(&trickle).await, [3]);
     }
 
     #[tokio::test(start_paused = true)]
