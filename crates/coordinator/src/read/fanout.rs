@@ -306,7 +306,7 @@ impl Reader {
         let floor = self.session.floor();
         let empty_query = CountsQuery(Arc::new([]));
         let requirement = ReadRequirement {
-            // This keeps the query from being grouped with others. A group fails if its answers
+            // This keeps the query out of groups of counts. Such a group fails if its answers
             // name too many epochs, as they do until one answer has been recorded.
             whole_position: floor.is_some(),
             cold: ColdEpochs::Digest,

@@ -46,7 +46,7 @@ const OVER_BUDGET_FACTOR: u32 = 10;
 pub(crate) struct HedgeBudget(AtomicU32);
 
 impl HedgeBudget {
-    fn note_read(&self) {
+    pub(super) fn note_read(&self) {
         // Without a debt, this writes no shared memory.
         let _ = self
             .0

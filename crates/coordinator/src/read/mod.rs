@@ -131,6 +131,8 @@ pub(crate) struct Reader {
     pub metrics: Metrics,
     preferred: PreferredCounter,
     hedges: HedgeBudget,
+    /// Separate, so that one slow tenant does not use up the hedges of all reads.
+    late_probes: HedgeBudget,
     listing_time: ListingTime,
     /// When [`STARTUP`] is over.
     startup_ends_at: Instant,
@@ -149,6 +151,7 @@ impl Reader {
             metrics: Metrics::new(),
             preferred: PreferredCounter::default(),
             hedges: HedgeBudget::default(),
+            late_probes: HedgeBudget::default(),
             listing_time: ListingTime::default(),
             startup_ends_at: Instant::now() + STARTUP,
             started: Notify::new(),

@@ -47,8 +47,9 @@ impl Reader {
         let gathered = if query.is_quick() {
             let preferred = || self.preferred.first_of(members);
             let first = preferred();
+            self.late_probes.note_read();
             let elsewhere = async {
-                self.hedges.wait(HEDGE_DELAY, deadline).await;
+                self.late_probes.wait(HEDGE_DELAY, deadline).await;
                 probe().await?;
                 if preferred().map(ptr::from_ref) == first.map(ptr::from_ref) {
                     pending::<()>().await;

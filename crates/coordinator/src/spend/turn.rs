@@ -48,7 +48,7 @@ pub enum SpendError<E> {
     Inexact,
     /// The spend was rejected, or its outcome is unknown.
     Write(WriteError),
-    /// The strong read that begins a turn in a cluster failed. Nothing was stored.
+    /// The barrier that begins a turn in a cluster failed. Nothing was stored.
     Barrier(ReadError),
     /// No holder of the lock took the spend, for this reason. Nothing was stored.
     NoHolder(String),
