@@ -290,8 +290,8 @@ impl Routes {
     fn check_page(&self, parts: &Parts, foreign: &Foreign, caller: &Caller) -> Result<(), Problem> {
         if foreign.is_some() || is_other_page(&parts.headers) {
             return Err(Problem::foreign_origin(
-                "Pages of other origins can't void, erase, reopen or purge, even if cors-origins \
-                 names them. Use the dashboard, or send the request from a server.",
+                "Pages of other origins can't void, erase, reopen, purge or expire, even if \
+                 cors-origins names them. Use the dashboard, or send the request from a server.",
             ));
         }
         // With API keys, DNS rebinding is harmless: the attacker's page has no key.
@@ -299,8 +299,9 @@ impl Routes {
         let has_keys = app.is_some_and(|app| app.keys.are_needed());
         if !has_keys && caller.may_be_rebound(&Headers::of(&parts.headers)) {
             Err(Problem::foreign_host(
-                "Without API keys, a page can void, erase, reopen or purge only under localhost, \
-                 an IP address, or a name without a dot. Add its name to the setting hosts.",
+                "Without API keys, a page can void, erase, reopen, purge or expire only under \
+                 localhost, an IP address, or a name without a dot. Add its name to the setting \
+                 hosts.",
             ))
         } else {
             Ok(())
