@@ -208,11 +208,6 @@ class Headcount:
         figures["again_us"] = 1e6 * seconds(partial(questions["distinct"], 0))
         return figures
 
-    def count_rate(self, program: str) -> float:
-        """Counts a second. With any void in a store, each reads a tenant's voids too."""
-        flags = ["--url", f"127.0.0.1:{self.port}", "--work", "counts", "--duration-s", "2", "--json"]
-        return float(json.loads(subprocess.check_output([program, "bench", *flags]))["requests_per_s"])
-
     def erase(self) -> Figures:
         def purge() -> None:
             progress = self.request("POST", "/purge", [b""])
@@ -283,7 +278,6 @@ def deletions(events: Events, options: argparse.Namespace) -> Figures:
                 began = time.perf_counter()
                 expect(name, service.usage("&step=day", repetition), expected)
                 figures.setdefault(f"{name}_usage_seconds", []).append(time.perf_counter() - began)
-                figures.setdefault(f"{name}_counts_per_s", []).append(service.count_rate(options.program))
         return {name: statistics.median(each) for name, each in figures.items()} | voided.erase()
 
 

@@ -73,7 +73,7 @@ fn grouped(value: f64) -> String {
 }
 
 /// Each column's heading and its candidate fields. A cell shows the first field that a result has.
-const COLUMNS: [(&str, &[&str]); 89] = [
+const COLUMNS: [(&str, &[&str]); 87] = [
     ("items/s", &["items_per_s"]),
     ("first tenth", &["part_items_per_s/0"]),
     ("last tenth", &["part_items_per_s/9"]),
@@ -140,8 +140,6 @@ const COLUMNS: [(&str, &[&str]); 89] = [
     ("exported/s", &["exported_per_s"]),
     ("disk B for each reading", &["disk_bytes_per_reading"]),
     ("again, µs", &["again_us"]),
-    ("counts/s without voids", &["plain_counts_per_s"]),
-    ("counts/s with 1 % voided", &["voided_counts_per_s"]),
     ("post, µs", &["post_us"]),
     ("erase, µs", &["erase_us"]),
     ("purge, s", &["purge_seconds"]),
