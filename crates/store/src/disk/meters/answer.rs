@@ -4,6 +4,7 @@
 //! amount. Shapes (signed line counts per meter and dimension names) are merged before use, so a
 //! meter whose readings are all cancelled does not appear.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
@@ -125,12 +126,12 @@ impl Begun {
         if self.reads_nothing() {
             return;
         } else if let MeterQuestion::Totals(asked) = &self.question {
-            // In reverse, a distinct count creates the table that also has its occurrences, and
-            // the latest period becomes a table's target.
             let needs = asked.scopes.iter().map(|scope| Need::of_scope(scope));
-            let needs = needs.enumerate().rev().filter(|(_, Need { period, .. })| {
-                !period.is_empty() && period.start >= self.horizon.ms()
-            });
+            let mut needs = Vec::from_iter(needs.enumerate());
+            needs.retain(|(_, it)| !it.period.is_empty() && it.period.start >= self.horizon.ms());
+            // A table moves to its first need, so that an earlier period gets a table of its own.
+            // A distinct count creates the table that also has its occurrences.
+            needs.sort_by_key(|(_, it)| Reverse((it.period.start, it.period.end, it.is_distinct)));
             self.scope_leases = cache.lease(&asked.tenant, needs, true);
         } else if let Some(asked) = self.question.page()
             && let Some(need) = Need::of_page(asked)

@@ -23,7 +23,7 @@ const SHARE_BYTES: [usize; 2] = [64 << 10, 2 << 30];
 const ENTRIES_MAX: usize = 64;
 /// Beyond this many overlapping periods, as with a period per user, a period must recur in
 /// [`CROWDED_SCANS`] scans to get a table.
-const OVERLAPS_MAX: usize = 3;
+const OVERLAPS_MAX: usize = 5;
 const CROWDED_SCANS: u32 = 8;
 /// An unread table is dropped after this many changes, or later if seeding would cost more.
 const UNREAD_MIN: i64 = if cfg!(test) { 5_000 } else { 1 << 20 };
@@ -71,7 +71,9 @@ impl State {
         let is_large = |entry: &Entry| entry.is_active() && entry.bytes() > large_bytes;
         (self.bytes, self.clock) = (self.bytes - bytes_of(own), self.clock + 1);
         edit(own, self.clock);
-        let rank = |it: &Entry| (it.bytes() <= self.share_bytes, !is_large(it), it.used);
+        // A large table that was read only once must not displace the tables of limits.
+        let worth = |it: &Entry| (it.is_reused() || !is_large(it), it.used);
+        let rank = |it: &Entry| (it.bytes() <= self.share_bytes, !is_large(it), worth(it));
         while bytes_of(own) > self.share_bytes {
             match (0..own.len()).min_by_key(|at| rank(&own[*at])) {
                 Some(at) if is_large(&own[at]) => own[at].evict(),
@@ -83,16 +85,20 @@ impl State {
             self.tenants.remove(tenant);
         }
         if self.bytes > 2 * self.share_bytes {
-            self.evict_oldest(is_large);
+            self.evict_oldest(is_large, worth);
         }
         self.gauge.set(self.bytes as f64);
     }
 
     /// Leaves a sixteenth of the cache free, so that this is rare. A large table leaves its entry
     /// behind, which delays its return.
-    fn evict_oldest(&mut self, is_large: impl Fn(&Entry) -> bool) {
+    fn evict_oldest(
+        &mut self,
+        is_large: impl Fn(&Entry) -> bool,
+        worth: impl Fn(&Entry) -> (bool, u64),
+    ) {
         let mut all: Vec<_> = self.tenants.values_mut().flatten().collect();
-        all.sort_by_key(|entry| entry.used);
+        all.sort_by_key(|entry| worth(entry));
         for entry in all {
             if self.bytes <= self.share_bytes / 8 * 15 {
                 break;

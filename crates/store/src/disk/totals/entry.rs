@@ -55,6 +55,8 @@ pub(super) struct Entry {
     /// The scans before a missing table is seeded, now and after the next eviction.
     pub(super) scans_left: u32,
     pub(super) backoff_scans: u32,
+    /// The reads that the present table has served.
+    hits: u32,
     /// The cache's clock at the last read, and the tenant's changes since then.
     pub(super) used: u64,
     pub(super) unread: i64,
@@ -70,6 +72,7 @@ impl Entry {
             moving: None,
             scans_left,
             backoff_scans: 1,
+            hits: 0,
             used: 0,
             unread: 0,
         }
@@ -86,6 +89,11 @@ impl Entry {
     /// Whether commits must update the entry.
     pub(super) fn is_active(&self) -> bool {
         self.table.is_some() || self.moving.is_some()
+    }
+
+    /// Whether reads have come back for the table, before or after an eviction.
+    pub(super) fn is_reused(&self) -> bool {
+        self.hits > 0 || self.backoff_scans > 1
     }
 
     /// The milliseconds that a read would scan; `None` if the entry is of no use to the read.
@@ -114,6 +122,7 @@ impl Entry {
                 dense.add_all(table, 1);
                 *table = Arc::new(dense);
             }
+            self.hits = self.hits.saturating_add(1);
             covered = self.period.clone();
             is_due = period.start > covered.start || period.end > covered.end;
         } else if self.scans_left > 0 || self.moving.is_some() {
@@ -173,6 +182,9 @@ impl Entry {
     /// Drops the table. Tables that keep displacing each other are seeded ever more rarely.
     pub(super) fn evict(&mut self) {
         (self.table, self.recent, self.moving) = (None, None, None);
+        if std::mem::take(&mut self.hits) > BACKOFF_SCANS_MAX {
+            self.backoff_scans = 1;
+        }
         self.scans_left = self.backoff_scans;
         self.backoff_scans = BACKOFF_SCANS_MAX.min(4 * self.backoff_scans);
     }

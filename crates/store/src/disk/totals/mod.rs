@@ -36,7 +36,7 @@ pub(crate) struct Need<'q> {
     filter: &'q Filter,
     /// The dimension that the read counts or groups by.
     dimension: Option<&'q String>,
-    is_distinct: bool,
+    pub(crate) is_distinct: bool,
     pub(crate) period: Range<u64>,
 }
 

@@ -278,11 +278,39 @@ fn neither_a_period_per_user_nor_an_oversized_table_evicts_others() {
         let declined: usize = (0..200)
             .map(|user| known.spend(&store, 1, &own(user)))
             .sum();
-        assert!(declined >= 197, "{declined}");
+        assert!(declined >= 195, "{declined}");
         assert_eq!(Paused::new(&store, &own(200)).finish(), (vec![None], 0));
         assert!(known.is_warm(&store, 1, &plain));
         assert!(known.is_warm(&store, 2, &sum(ALWAYS, "d=8")));
     }
+}
+
+#[test]
+fn each_of_four_nested_periods_gets_a_table_whatever_its_measure() {
+    for counted in 0..4 {
+        let (mut store, mut known) = store_of(16 << 20);
+        known.commit(&mut store, &users(1, 0..300));
+        let mut scopes = [0, 1, 2, 3]
+            .map(|hour| sum([hour * HOUR_MS, u64::MAX], "d=299"))
+            .concat();
+        scopes[counted].measure = LimitMeasure::Count;
+        scopes.sort();
+        assert_eq!(known.spend(&store, 1, &scopes), 0);
+        assert!(known.is_warm(&store, 1, &scopes));
+    }
+}
+
+#[test]
+fn a_large_table_displaces_a_limit_only_if_it_is_read_again() {
+    let (mut store, mut known) = store_of(512 << 10);
+    let (limit, other) = (sum(ALWAYS, "d=7"), sum([0, 99 * HOUR_MS], "d=7"));
+    known.commit(&mut store, &users(1, 0..800));
+    for scopes in [&limit, &limit, &other] {
+        known.spend(&store, 1, scopes);
+    }
+    assert!(known.is_warm(&store, 1, &limit));
+    assert_eq!([(); 2].map(|()| known.spend(&store, 1, &other)), [1, 0]);
+    assert!(known.is_warm(&store, 1, &other) && !known.is_warm(&store, 1, &limit));
 }
 
 #[test]
