@@ -4,12 +4,12 @@
 //! the append, every later holder's barrier follows the append.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, try_join_all};
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
 
 use super::rounds::Rounds;
 use super::turn::SpendError;
@@ -17,6 +17,8 @@ use crate::{PartitionedCoordinator, ReadError};
 
 /// How long a turn's barrier may take to reach a majority of the counters.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long after a barrier the next one may wait for running turns.
+const LINGER_MAX: Duration = Duration::from_millis(10);
 /// How long barriers may fail before the holder leaves the lock to another coordinator.
 const FAILING_MAX: Duration = Duration::from_secs(5);
 
@@ -78,7 +80,8 @@ pub(super) struct Cluster {
     /// The tenure whose latest barriers have all failed, and when the first of them began.
     failing: Mutex<Option<(u64, Instant)>>,
     /// The turns that have passed their barrier, and may be appending.
-    running_turns: AtomicUsize,
+    running_turns: watch::Sender<usize>,
+    last_barrier_at: Mutex<Instant>,
 }
 
 /// The tenure in which a turn began.
@@ -94,28 +97,42 @@ impl Cluster {
             coordinator,
             barriers: Rounds::new(),
             failing: Mutex::default(),
-            running_turns: AtomicUsize::new(0),
+            running_turns: watch::Sender::new(0),
+            last_barrier_at: Mutex::new(Instant::now()),
         }
     }
 
     /// Afterwards, session reads include all that any coordinator acknowledged before the call.
     pub(super) async fn begin_turn<E>(&self) -> Result<Tenure<'_>, SpendError<E>> {
         let number = self.lock.tenure().ok_or_else(SpendError::not_holder)?;
-        if let Err(error) = self.barriers.share(self.barrier(number)).await {
+        if let Err(error) = self
+            .barriers
+            .share(self.linger(), self.barrier(number))
+            .await
+        {
             let obstacle = self.lock.obstacle();
             return Err(obstacle.map_or(SpendError::Barrier(error), SpendError::NoHolder));
         }
-        self.running_turns.fetch_add(1, Ordering::SeqCst);
+        self.running_turns.send_modify(|turns| *turns += 1);
         Ok(Tenure {
             cluster: self,
             number,
         })
     }
 
+    /// Waits briefly for the running turns, so that more turns share the next barrier, batch and
+    /// confirmation. Each of those costs the broker a commit, however few spends it serves.
+    async fn linger(&self) {
+        let until = *self.last_barrier_at.lock() + LINGER_MAX;
+        let mut running = self.running_turns.subscribe();
+        let _ = timeout_at(until, running.wait_for(|turns| *turns == 0)).await;
+    }
+
     /// Catches up, and tells the lock whether the counters were reached.
     async fn barrier(&self, tenure: u64) -> Result<(), ReadError> {
         let began = Instant::now();
         let caught_up = self.catch_up().await;
+        *self.last_barrier_at.lock() = Instant::now();
         match &caught_up {
             _ if self.lock.tenure() != Some(tenure) => {}
             Ok(()) => {
@@ -136,7 +153,7 @@ impl Cluster {
         failing.take_if(|(earlier, _)| *earlier != tenure);
         let (_, since) = failing.get_or_insert((tenure, began));
         // A successor would not see the append of a running turn.
-        if since.elapsed() >= FAILING_MAX && self.running_turns.load(Ordering::SeqCst) == 0 {
+        if since.elapsed() >= FAILING_MAX && *self.running_turns.borrow() == 0 {
             self.lock.resign();
         }
     }
@@ -171,6 +188,6 @@ impl Tenure<'_> {
 
 impl Drop for Tenure<'_> {
     fn drop(&mut self) {
-        self.cluster.running_turns.fetch_sub(1, Ordering::SeqCst);
+        self.cluster.running_turns.send_modify(|turns| *turns -= 1);
     }
 }

@@ -22,13 +22,19 @@ impl<T: Clone> Rounds<T> {
         }
     }
 
-    /// Awaits `request`, unless another caller's request serves as well.
-    pub(super) async fn share(&self, request: impl Future<Output = T>) -> T {
+    /// Awaits `linger` and then `request`, unless another caller's request serves as well. Callers
+    /// that arrive during `linger` share the request.
+    pub(super) async fn share(
+        &self,
+        linger: impl Future<Output = ()>,
+        request: impl Future<Output = T>,
+    ) -> T {
         let too_early = self.begun.load(Ordering::SeqCst);
         let mut last = self.last.lock().await;
         if let Some((_, result)) = last.as_ref().filter(|(round, _)| *round >= too_early) {
             return result.clone();
         }
+        linger.await;
         let round = self.begun.fetch_add(1, Ordering::SeqCst);
         let result = request.await;
         *last = Some((round, result.clone()));
@@ -55,11 +61,12 @@ mod tests {
         };
         let call = async |at_s| {
             sleep(Duration::from_secs(at_s)).await;
-            rounds.share(request()).await
+            let linger = async { sleep(Duration::from_secs(2)).await };
+            rounds.share(linger, request()).await
         };
         assert_eq!(
-            join_all([0, 1, 9, 11, 50].map(call)).await,
-            [0, 10, 10, 20, 50]
+            join_all([0, 1, 3, 11, 13, 15, 50].map(call)).await,
+            [2, 2, 14, 14, 14, 26, 52]
         );
     }
 }

@@ -273,7 +273,7 @@ impl Node {
         Ok(decided.decision)
     }
 
-    async fn decide(&self, spend: Spend) -> Result<Decision, SpendError<()>> {
+    pub(crate) async fn decide(&self, spend: Spend) -> Result<Decision, SpendError<()>> {
         let decided = self.spends.spend(&self.coordinator, self.clone(), spend);
         Ok(decided.await?.decision)
     }
@@ -425,6 +425,14 @@ pub(crate) fn seat(user: u64, to_ms: u64, filters: usize) -> Spend {
     );
     let limits = vec![Limit::new(scope, 1.into())];
     Spend::new(tenant(), user.to_string(), version.expect("valid"), limits)
+}
+
+pub(crate) fn seat_of(tenant: &str) -> Spend {
+    let tenant = TenantName::new(tenant).expect("valid");
+    Spend {
+        tenant,
+        ..seat(1, 9, 0)
+    }
 }
 
 #[test]

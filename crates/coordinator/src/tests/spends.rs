@@ -7,7 +7,7 @@ use futures_util::future::{BoxFuture, join_all};
 use tokio::time::sleep;
 
 use super::*;
-use crate::spend::tests::{Node, seat};
+use crate::spend::tests::{Node, seat, seat_of};
 use crate::spend::{Decided, Decision, Forwarded, Holder, Lock, SpendError, Spends, Verdict};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -185,6 +185,20 @@ async fn a_turn_never_reuses_the_barrier_of_an_earlier_turn() {
     world.counters[2].apply(&foreign(1));
     assert_eq!(node.spend(2, 2).await, Ok(Verdict::Admitted));
     assert_eq!(world.count(Consistency::Session).await, Ok((1, true)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_barrier_waits_only_briefly_and_only_for_running_turns() {
+    let (world, node, _) = holder().await;
+    let barriers = || world.counters[0].0.lock().barriers.len();
+    let (before, ms) = (barriers(), Duration::from_millis);
+    node.delay_append(SECOND);
+    let spends = [(0, "a"), (2, "b"), (6, "c")].map(async |(at, tenant)| {
+        sleep(ms(at)).await;
+        assert!(node.decide(seat_of(tenant)).await.is_ok());
+    });
+    let looks = [1, 8, 12].map(|at| sleep(ms(at)).map(|()| barriers() - before));
+    assert_eq!(tokio::join!(join_all(spends), join_all(looks)).1, [1, 1, 2]);
 }
 
 #[tokio::test(start_paused = true)]
