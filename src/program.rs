@@ -137,7 +137,8 @@ async fn load(args: &cli::LoadArgs, format: ErrorFormat) -> ExitCode {
 
 async fn bench(args: &cli::BenchArgs, format: ErrorFormat) -> ExitCode {
     let output = &mut std::io::stdout();
-    let run = headcount_loadgen::run(&args.node.url, &args.key.key, &args.load, output);
+    let run =
+        headcount_loadgen::run_with_warning(&args.node.url, &args.key.key, &args.load, output);
     let ended = run.await;
     // Warn next to the results, but not after an error, which must stay one line.
     if IS_UNOPTIMIZED && ended.is_ok() {

@@ -104,11 +104,24 @@ pub enum BenchError {
 }
 
 /// Generates load on the coordinator at `url` and writes the results to `output`. An empty `key`
-/// sends no API key. Returns a warning if the results would mislead.
+/// sends no API key.
 ///
 /// # Errors
 /// Nothing could be measured, or the counts are wrong.
 pub async fn run(
+    url: &str,
+    key: &str,
+    options: &BenchOptions,
+    output: &mut impl Write,
+) -> Result<(), BenchError> {
+    run_with_warning(url, key, options, output).await.map(drop)
+}
+
+/// Like [`run`], and returns a warning if the results would mislead.
+///
+/// # Errors
+/// As [`run`].
+pub async fn run_with_warning(
     url: &str,
     key: &str,
     options: &BenchOptions,
