@@ -330,21 +330,22 @@ def postgres_user() -> str | None:
     return "postgres" if os.getuid() == 0 else None
 
 
-def psql() -> contextlib.AbstractContextManager[Callable[[str], str]]:
+def psql(more_settings: str = "") -> contextlib.AbstractContextManager[Callable[[str], str]]:
     """A PostgreSQL of its own, and a function that runs a statement in one session."""
     if user := postgres_user():
         shutil.chown(".", user)
     init = [str(postgres_programs() / "initdb"), "--auth=trust", "--username=postgres", "--no-locale", "-D", "data"]
     subprocess.run(init, user=user, check=True, stdout=subprocess.DEVNULL)
-    return postgres_session(Path.cwd())
+    return postgres_session(Path.cwd(), more_settings)
 
 
 @contextlib.contextmanager
-def postgres_session(directory: Path) -> Iterator[Callable[[str], str]]:
-    """Starts a server whose socket and `data` are in `directory`."""
+def postgres_session(directory: Path, more_settings: str = "") -> Iterator[Callable[[str], str]]:
+    """Starts a server whose socket and `data` are in `directory`. `more_settings` override the usual ones."""
     programs, user = postgres_programs(), postgres_user()
     settings = "shared_buffers=2GB max_wal_size=8GB maintenance_work_mem=1GB work_mem=64MB jit=off listen_addresses="
-    flags = ["-D", str(directory / "data"), "-k", str(directory), *(f"--{it}" for it in settings.split())]
+    flags = ["-D", str(directory / "data"), "-k", str(directory)]
+    flags += [f"--{it}" for it in f"{settings} {more_settings}".split()]
     with subprocess.Popen([str(programs / "postgres"), *flags], user=user, stderr=subprocess.DEVNULL) as server:
         where = ["--host", str(directory), "--username", "postgres", "--quiet"]
         while subprocess.run([str(programs / "pg_isready"), *where], check=False).returncode:
