@@ -346,6 +346,7 @@ fn pinned() -> Vec<Tool> {
         python("mypy", "2.5.0", "mypy"),
         python_library("cloudevents", "2.2.0"),
         chdb(),
+        requirements("billing", "benchmarks/usage"),
         peers(),
         kubernetes(),
         Tool {

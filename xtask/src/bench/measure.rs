@@ -172,7 +172,8 @@ impl Tools {
 
     /// Runs the script that posts events and asks for usage.
     fn usage(&self, run: Run<'_>, options: &str, dir: &Path) -> Result<Value, String> {
-        let mut command = process::command(self.workspace.target.join("tools/chdb/bin/python"));
+        let python = format!("tools/{}/bin/python", run.work.environment());
+        let mut command = process::command(self.workspace.target.join(python));
         let script = run.work.script.as_deref().unwrap_or("usage.py");
         command
             .arg("-B")

@@ -2,11 +2,12 @@
 //! runs.
 //!
 //! `plan.toml` has the works and the tables; `measure` does a work. `plan`, `results`,
-//! `report`, `tables` and `plot` are pure.
+//! `report`, `tables`, `plot` and `chart` are pure.
 //!
 //! Invariant: no started process outlives the command, and the figures that the manual compares
 //! are of one run.
 
+mod chart;
 mod machine;
 mod measure;
 mod plan;
@@ -41,6 +42,9 @@ const MARKDOWN: &str = "RESULTS.md";
 /// The published plot, and the table that it shows.
 const PLOT: &str = "docs/performance/peers.svg";
 const PLOTTED: &str = "plot";
+
+/// The published chart of figures by size.
+const CHART: &str = "docs/performance/billing.svg";
 
 /// The tables that a run prints if it does not publish.
 const PRINTED: [&str; 2] = ["speed", "size"];
@@ -325,6 +329,7 @@ fn published(
     let mut files = vec![
         (report, report::markdown(plan, results)),
         (root.join(PLOT), plot::svg(plan.table(PLOTTED)?, results)?),
+        (root.join(CHART), chart::svg(&plan.chart, results)?),
     ];
     for name in tables::PAGES {
         let path = root.join(name);

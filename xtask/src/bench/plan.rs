@@ -20,6 +20,28 @@ pub struct Plan {
     /// The tables of the manual.
     #[serde(rename = "table")]
     pub tables: Vec<Table>,
+    /// The chart of figures by size.
+    #[serde(default)]
+    pub chart: Chart,
+}
+
+/// Panels that show how figures change with the number of readings.
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Chart {
+    /// The works, from the smallest to the largest.
+    pub works: Vec<String>,
+    /// The names and keys of Headcount and its peer.
+    pub contenders: [(String, String); 2],
+    pub panels: Vec<Panel>,
+}
+
+/// A panel of the chart.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Panel {
+    pub what: String,
+    pub field: String,
 }
 
 /// Figures that a page shows.
@@ -85,6 +107,7 @@ pub struct Work {
     pub usage: Option<String>,
     /// The script there, if it is not `usage.py`.
     pub script: Option<String>,
+    environment: Option<String>,
     #[serde(default)]
     broker: bool,
     pub contenders: BTreeMap<String, Vec<u8>>,
@@ -161,6 +184,11 @@ impl Work {
         self.contenders.values().flatten().copied().collect()
     }
 
+    /// The tool whose Python runs its script.
+    pub fn environment(&self) -> &str {
+        self.environment.as_deref().unwrap_or("chdb")
+    }
+
     /// Its requests.
     pub fn load(&self) -> Load {
         Load {
@@ -190,7 +218,7 @@ impl Work {
     }
 }
 
-impl Run<'_> {
+impl<'a> Run<'a> {
     /// The names of the work and the contender, as in the results.
     pub fn key(&self) -> String {
         format!("{}/{}", self.work.name, self.contender)
@@ -207,9 +235,9 @@ impl Run<'_> {
     }
 
     /// The tools that its work and its contender need in addition to those for building.
-    fn needs(&self) -> [Option<&'static str>; 3] {
+    fn needs(&self) -> [Option<&'a str>; 3] {
         let of_work = match self.work {
-            work if work.usage.is_some() => Some("chdb"),
+            work if work.usage.is_some() => Some(work.environment()),
             work => work.files.then_some("file-tools"),
         };
         let of_contender = match self.contender {
@@ -307,7 +335,7 @@ pub fn remaining<'a>(order: &[(u32, Run<'a>)], results: &Results) -> Vec<(u32, R
 }
 
 /// The tools that `runs` need.
-pub fn needed(runs: &[Run<'_>]) -> Vec<&'static str> {
+pub fn needed<'a>(runs: &[Run<'a>]) -> Vec<&'a str> {
     ["cc"]
         .into_iter()
         .chain(runs.iter().flat_map(Run::needs).flatten())
@@ -399,5 +427,8 @@ mod tests {
         let script_on_cluster = plan.runs(&[33], Scale::Headline).expect("a row");
         let tools = BTreeSet::from_iter(needed(&script_on_cluster));
         assert_eq!(tools, ["cc", "rabbitmq", "chdb", "postgresql"].into());
+        let billing = plan.runs(&[36], Scale::Headline).expect("a row");
+        let tools = BTreeSet::from_iter(needed(&billing));
+        assert_eq!(tools, ["cc", "billing", "postgresql"].into());
     }
 }

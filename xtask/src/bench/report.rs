@@ -73,7 +73,7 @@ fn grouped(value: f64) -> String {
 }
 
 /// Each column's heading and its candidate fields. A cell shows the first field that a result has.
-const COLUMNS: [(&str, &[&str]); 87] = [
+const COLUMNS: [(&str, &[&str]); 97] = [
     ("items/s", &["items_per_s"]),
     ("first tenth", &["part_items_per_s/0"]),
     ("last tenth", &["part_items_per_s/9"]),
@@ -122,6 +122,16 @@ const COLUMNS: [(&str, &[&str]); 87] = [
     ("the same, first read, µs", &["first_odd_us"]),
     ("first closing, s", &["first_closing_seconds"]),
     ("twelfth closing, s", &["last_closing_seconds"]),
+    ("client's CPU ns a reading", &["client_cpu_ns"]),
+    ("largest tenant's page, µs", &["largest_page_us"]),
+    ("from daily totals, µs", &["daily_page_us"]),
+    ("typical tenant's page, µs", &["typical_page_us"]),
+    ("closing, s", &["closing_seconds"]),
+    ("its adjustments", &["adjustments"]),
+    ("p50 µs of spends meanwhile", &["spend_p50_us"]),
+    ("their p99 µs", &["spend_p99_us"]),
+    ("their max µs", &["spend_max_us"]),
+    ("MB of closings", &["books_bytes"]),
     ("spends/s, largest tenant", &["largest/spends_per_s"]),
     ("their p99 µs", &["largest/p99_us"]),
     ("spends/s, 1,000 tenants", &["tenants/spends_per_s"]),

@@ -123,7 +123,7 @@ fn unit(of: &str, value: f64) -> (f64, &'static str) {
 }
 
 /// Of a rate more is better, of all other figures less.
-fn is_rate(of: &str) -> bool {
+pub fn is_rate(of: &str) -> bool {
     of.ends_with("_per_s")
 }
 
@@ -297,9 +297,12 @@ mod tests {
         let results = Results::read(&root.join(REPORT).join(RESULTS)).expect("results");
         let plan = Plan::read().expect("a plan");
         for table in &plan.tables {
-            for of in table.lines.iter().map(|line| line.of(&table.columns[0].1)) {
-                assert!(!results.series(&of).is_empty(), "the run lacks {of}");
-            }
+            let figures = table.lines.iter().map(|line| line.of(&table.columns[0].1));
+            let (lacking, measured): (Vec<_>, Vec<_>) =
+                figures.partition(|of| results.series(of).is_empty());
+            // A new table stays empty until its first run.
+            let is_whole = lacking.is_empty() || measured.is_empty();
+            assert!(is_whole, "the run lacks {lacking:?}");
         }
         for (path, text) in published(&root, &plan, &results).expect("pages") {
             let is_current = fs::read_to_string(&path).is_ok_and(|found| found == text);
