@@ -14,7 +14,7 @@ import httpx
 
 from . import _meters, _reads
 from ._deadline import Deadline
-from ._delivery import Row, deliver, failure
+from ._delivery import Row, deliver, failure, reading_row
 from ._names import text, texts
 from ._queue import Queue
 from ._readings import amounts
@@ -362,7 +362,7 @@ class Client(_Base):
         `ValueError` for an invalid value, dimension or revision.
         """
         tenant, id, _ = _row(tenant, id, time)
-        row = tenant, id, amounts(values, time, dimensions, revision)
+        row = reading_row(tenant, id, amounts(values, time, dimensions, revision))
         while has_room := self._sender.offer(row):
             self._sender.wait(has_room)
 
@@ -725,7 +725,7 @@ class AsyncClient(_Base):
         `ValueError` for an invalid value, dimension or revision.
         """
         tenant, id, _ = _row(tenant, id, time)
-        row = tenant, id, amounts(values, time, dimensions, revision)
+        row = reading_row(tenant, id, amounts(values, time, dimensions, revision))
         while has_room := self._sender.offer(row):
             await self._sender.async_wait(has_room)
 

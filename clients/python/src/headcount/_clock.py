@@ -8,8 +8,7 @@ from __future__ import annotations
 import time
 from datetime import datetime
 
-from ._delivery import Row
-from ._readings import Amounts
+from ._delivery import EncodedReading, Row
 from ._times import instant
 from ._types import RequestError
 
@@ -24,7 +23,7 @@ UNIX_SECONDS_MAX = 10**11
 
 def is_service_behind(row: Row, error: RequestError) -> bool:
     """Return whether the service calls an item ahead that is not so by this machine's clock."""
-    at = row[2].time if isinstance(row[2], Amounts) else row[2]
+    at = row[2].time if isinstance(row[2], EncodedReading) else row[2]
     is_called_ahead = AHEAD_TEXT in error.detail if error.code is None else error.code == AHEAD_CODE
     if at is None or not is_called_ahead:
         return False

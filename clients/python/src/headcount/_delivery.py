@@ -6,6 +6,7 @@ Invariant: an item that was not acknowledged is in the result, once.
 from __future__ import annotations
 
 import contextlib
+import json
 import random
 from collections.abc import Iterable
 from datetime import datetime
@@ -21,9 +22,17 @@ BODY_BYTES_MAX = 1024 * 1024
 # A sieve halves no batch after this many refusals in a row.
 REFUSALS_MAX = 32
 
+
+class EncodedReading(NamedTuple):
+    """A reading is encoded once, and stays JSON until it is posted, also through a spool."""
+
+    time: datetime | str
+    line: str
+
+
 # An `Item` as a plain tuple, which is much cheaper to create. A time from a spool stays text, as it was written.
-# A reading has its `Amounts` in place of the time.
-Row = tuple[str, str, Union[datetime, str, Amounts, None]]
+# A reading has its `EncodedReading` in place of the time.
+Row = tuple[str, str, Union[datetime, str, EncodedReading, None]]
 
 
 class Result(NamedTuple):
@@ -83,8 +92,8 @@ def deliver(
     With `once`, the caller retries, so the first error that is no verdict on items ends the delivery.
     """
     dated = [row for row in rows if row[2] is not None]
-    readings = [row for row in dated if type(row[2]) is Amounts]
-    events = [row for row in dated if type(row[2]) is not Amounts] if readings else dated
+    readings = [row for row in dated if type(row[2]) is EncodedReading]
+    events = [row for row in dated if type(row[2]) is not EncodedReading] if readings else dated
     groups = [readings, events, [row for row in rows if row[2] is None]]
     refused: list[tuple[Row, RequestError]] = []
     while groups:
@@ -102,7 +111,7 @@ def deliver(
                 error.with_traceback(None)
                 is_forbidden = error.status == 403 and not error.foreign
                 # A release without readings must go on getting items and events.
-                lacks_path = error.status == 404 and not error.foreign and type(batch[0][2]) is Amounts
+                lacks_path = error.status == 404 and not error.foreign and type(batch[0][2]) is EncodedReading
                 if sieve and sieve.blames_items(error):
                     if halves := sieve.halves(batch):
                         groups += [group[done + len(batch) :], *halves]
@@ -124,15 +133,16 @@ def fail(rows: Iterable[Row], error: RequestError) -> list[Failure]:
 
 def failure(row: Row, error: RequestError) -> Failure:
     tenant, id, rest = row
-    time = rest.time if isinstance(rest, Amounts) else rest
+    time = rest.time if isinstance(rest, EncodedReading) else rest
     if isinstance(time, str):
         # Node.js spools any text as a time. Dropping one that is none would make the event an item.
         with contextlib.suppress(ValueError):
             time = datetime.fromisoformat(time.replace("Z", "+00:00"))
     item = Item(tenant, id, cast(Optional[datetime], time))
-    if not isinstance(rest, Amounts):
+    if not isinstance(rest, EncodedReading):
         return Failure(item, error)
-    reading = Reading(tenant, id, dict(rest.values), cast(datetime, time), dict(rest.dimensions), rest.revision)
+    fields = json.loads(rest.line)
+    reading = Reading(tenant, id, fields["values"], cast(datetime, time), fields["dimensions"], int(fields["revision"]))
     return Failure(item, error, reading)
 
 
@@ -141,13 +151,21 @@ def line(row: Row) -> str:
     tenant, id, time = row
     if time is None:
         return f'{{"tenant":{quote(tenant)},"id":{quote(id)}}}'
-    more = ""
-    if isinstance(time, Amounts):
-        # All are strings, so that Node.js reads them from a spool with all their digits.
-        more = f',"values":{_object(time.values)},"dimensions":{_object(time.dimensions)},"revision":"{time.revision}"'
-        time = time.time
+    if isinstance(time, EncodedReading):
+        return time.line
     text = time if isinstance(time, str) else time.isoformat()
-    return f'{{"tenant":{quote(tenant)},"id":{quote(id)},"time":{quote(text)}{more}}}'
+    return f'{{"tenant":{quote(tenant)},"id":{quote(id)},"time":{quote(text)}}}'
+
+
+def reading_row(tenant: str, id: str, amounts: Amounts) -> Row:
+    time, values, dimensions, revision = amounts
+    text = time if isinstance(time, str) else time.isoformat()
+    # All are strings, so that Node.js reads them from a spool with all their digits.
+    encoded = (
+        f'{{"tenant":{quote(tenant)},"id":{quote(id)},"time":{quote(text)},'
+        f'"values":{_object(values)},"dimensions":{_object(dimensions)},"revision":"{revision}"}}'
+    )
+    return tenant, id, EncodedReading(time, encoded)
 
 
 def _object(pairs: Pairs) -> str:
@@ -160,7 +178,7 @@ def _post(transport: Transport, batch: list[Row], void: str | None, once: bool) 
     if len(body) > BODY_BYTES_MAX:
         raise RequestError("the body is too large", 413)
     rest = batch[0][2]
-    path = void or ("/items" if rest is None else "/readings" if type(rest) is Amounts else "/events")
+    path = void or ("/items" if rest is None else "/readings" if type(rest) is EncodedReading else "/events")
     headers = {"Content-Type": "application/x-ndjson", **transport.session.headers()}
     receipt = transport.request(
         "POST", f"{path}?partial=true", "accepted", has_halves=len(batch) > 1, once=once, content=body, headers=headers

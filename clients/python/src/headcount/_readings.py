@@ -1,5 +1,7 @@
 """The rules that a reading must meet when it is added. All clients have the same.
 
+Common values of the exact built-in types take shortcuts, which make `amounts` more than twice as fast.
+
 Invariant: an amount becomes text without rounding, and a checked reading has a time and a bounded size.
 """
 
@@ -10,6 +12,7 @@ import re
 from collections.abc import Mapping
 from datetime import datetime, timezone
 from decimal import Decimal
+from functools import lru_cache
 from numbers import Integral
 from typing import NamedTuple
 
@@ -22,9 +25,14 @@ NAME_BYTES_MAX = 64
 DIMENSION_BYTES_MAX = 512
 # The most digits of a value before its point.
 VALUE_DIGITS_MAX = 20
+VALUE_BOUND = 10**VALUE_DIGITS_MAX
 # This bounds memory. The `Decimal` of every float is shorter.
 VALUE_CHARS_MAX = 1024
+# How many valid names are remembered.
+CACHED_NAMES_MAX = 1024
 NUMBER = re.compile(r"-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?(?:[eE][+-]?[0-9]+)?")
+# A number that is within all limits by its shape alone.
+PLAIN_NUMBER = re.compile(r"-?(?:0|[1-9][0-9]{0,19})(?:\.[0-9]{1,100})?")
 NOT_IN_NAME = re.compile(r"[\x00-\x1f\x7f-\x9f,:/=\ud800-\udfff]")
 NOT_IN_DIMENSION = re.compile(r"[\x00\ud800-\udfff]")
 
@@ -46,7 +54,8 @@ def amounts(
     dimensions: Mapping[str, Dimension] | None,
     revision: int,
 ) -> Amounts:
-    if not isinstance(values, Mapping) or not (dimensions is None or isinstance(dimensions, Mapping)):
+    # `dict` is first, because the test for an abstract class is slow.
+    if not isinstance(values, (dict, Mapping)) or not (dimensions is None or isinstance(dimensions, (dict, Mapping))):
         raise TypeError('values and dimensions must be mappings, such as {"tokens": 820}')
     if isinstance(revision, bool) or not isinstance(revision, (int, Integral)):
         raise TypeError(f"a revision must be an integer, not {type(revision).__name__}")
@@ -54,17 +63,22 @@ def amounts(
         raise ValueError("a revision must be at least 0 and below 2^63")
     if revision and time is None:
         raise ValueError("a revision above 0 needs a time, or it would move the amount to today")
-    numbers = tuple((name(key), _value(key, it)) for key, it in values.items() if it is not None)
-    texts = tuple((name(key), it) for key, given in (dimensions or {}).items() if (it := dimension(key, given)))
+    numbers = [(name(key), _value(key, it)) for key, it in values.items() if it is not None]
+    texts = [(name(key), it) for key, given in (dimensions or {}).items() if (it := dimension(key, given))]
     if not 1 <= len(numbers) <= VALUES_MAX:
         raise ValueError(f"a reading needs 1 to {VALUES_MAX} values")
     if len(texts) > DIMENSIONS_MAX:
         raise ValueError(f"a reading has at most {DIMENSIONS_MAX} dimensions")
-    return Amounts(time or datetime.now(timezone.utc), numbers, texts, operator.index(revision))
+    return Amounts(time or datetime.now(timezone.utc), tuple(numbers), tuple(texts), operator.index(revision))
 
 
 def name(given: object) -> str:
     """Check the name of a meter or a dimension."""
+    # A subclass may call different texts equal.
+    return _cached_name(given) if type(given) is str else _name(given)
+
+
+def _name(given: object) -> str:
     if not isinstance(given, str):
         raise TypeError(f"the name of a meter or a dimension must be a str, not {type(given).__name__}")
     if given in ("", ".", "..") or NOT_IN_NAME.search(given) or len(given.encode()) > NAME_BYTES_MAX:
@@ -75,8 +89,14 @@ def name(given: object) -> str:
     return text(given)
 
 
+_cached_name = lru_cache(CACHED_NAMES_MAX)(_name)
+
+
 def dimension(key: str, given: object) -> str:
     """Return the text of a dimension, which is empty if it is absent."""
+    # A character has at most four bytes, and neither U+0000 nor a surrogate is printable.
+    if type(given) is str and len(given) * 4 <= DIMENSION_BYTES_MAX and given.isprintable():
+        return given
     if given is None:
         return ""
     if isinstance(given, bool):
@@ -110,8 +130,10 @@ def decimal(what: str, given: object) -> str:
 
 
 def _value(meter: str, given: object) -> str:
-    if type(given) is int and abs(given) < 10**VALUE_DIGITS_MAX:
+    if type(given) is int and abs(given) < VALUE_BOUND:
         return str(given)
+    if type(given) in (Decimal, float, str) and PLAIN_NUMBER.fullmatch(result := str(given)):
+        return result
     what = f"the value of {meter!r}"
     result = decimal(what, given)
     mantissa, _, exponent = result.lower().lstrip("-").partition("e")

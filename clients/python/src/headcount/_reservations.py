@@ -17,7 +17,7 @@ from datetime import datetime, timezone
 from decimal import Context, Decimal
 
 from ._deadline import Deadline
-from ._delivery import Row
+from ._delivery import Row, reading_row
 from ._log import log
 from ._readings import DIMENSIONS_MAX, VALUE_CHARS_MAX, Amounts, amounts
 from ._sender import Sender
@@ -92,7 +92,7 @@ class Reservation:
         values = tuple((meter, str(total or 0)) for meter, total in self._totals.items())
         # With dimensions, a call that used nothing would bill an active user.
         dimensions = self._dimensions if any(it.copy_abs() > ZERO_MAX for it in self._totals.values()) else ()
-        return tenant, self._id, Amounts(self._time, values, dimensions, SETTLEMENT_REVISION)
+        return reading_row(tenant, self._id, Amounts(self._time, values, dimensions, SETTLEMENT_REVISION))
 
 
 class _Block:

@@ -22,9 +22,8 @@ from collections.abc import Iterator
 from typing import Literal, NamedTuple
 
 from . import _records
-from ._delivery import Row
+from ._delivery import EncodedReading, Row
 from ._log import log
-from ._readings import Amounts
 from ._types import SpoolError
 
 VERSION = 1
@@ -114,7 +113,7 @@ class Spool:
 
     def add(self, row: Row) -> None:
         record = _records.encode(row)
-        kind: Kind = "readings" if type(row[2]) is Amounts else "items"
+        kind: Kind = "readings" if type(row[2]) is EncodedReading else "items"
         try:
             file = self._files.get(kind)
             if file and file.size + len(record) <= file.size_max and file.append(record):
