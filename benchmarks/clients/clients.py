@@ -1,4 +1,4 @@
-"""Measures the items per second that one process of each client makes durable.
+"""Measures the items and readings per second that one process of each client makes durable.
 
 docs/performance/scaling-and-clients.md has the command.
 """
@@ -16,6 +16,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Any
 
 ROOT = Path(__file__).resolve().parents[2]
 START_MAX_S = 60
@@ -43,21 +44,27 @@ def service(program: str) -> Iterator[str]:
             process.kill()
 
 
-def call(driver: "subprocess.Popen[str]", *words: object) -> object:
+def call(driver: "subprocess.Popen[str]", *words: object) -> Any:
     assert driver.stdout
     print(json.dumps(words), file=driver.stdin, flush=True)
     return json.loads(driver.stdout.readline())
 
 
-def rate(command: list[str], url: str, items: int, has_spool: bool) -> float:
+def rate(command: list[str], url: str, items: int, has_spool: bool, has_readings: bool) -> float:
     with (
         tempfile.TemporaryDirectory() as spool,
         subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as driver,
     ):
         call(driver, "open", [url], {"spool": spool} if has_spool else {})
         begun = time.perf_counter()
-        call(driver, "fill", "acme", items)
-        if (count := call(driver, "count", "acme")) != items:
+        if has_readings:
+            call(driver, "fill_readings", "acme", items)
+            usage = call(driver, "meter", "acme", {"meter": "tokens", "from": "2025-01-01", "measure": "count"})
+            count = int(usage["total"])
+        else:
+            call(driver, "fill", "acme", items)
+            count = call(driver, "count", "acme")
+        if count != items:
             sys.exit(f"the count is {count}, not {items}")
         return items / (time.perf_counter() - begun)
 
@@ -100,6 +107,7 @@ def main() -> None:
             "TypeScript": ["node", shutil.copy(ROOT / "clients/tests/driver.mjs", f"{app}/package")],
         }
         commands |= {f"{name}, spool": commands[name] for name in ("Python", "TypeScript")}
+        commands |= {name: commands["Python"] for name in ("Python, readings", "Python, readings, spool")}
         commands["Rust"] = [args.rust_driver]
         rates: dict[str, list[float]] = {name: [] for name in commands}
         cpu = dict.fromkeys(commands, 0.0)
@@ -107,13 +115,13 @@ def main() -> None:
             for name, command in commands.items():
                 with service(args.program) as url:
                     before = cpu_of_children()
-                    rates[name].append(rate(command, url, args.items, name.endswith("spool")))
+                    rates[name].append(rate(command, url, args.items, name.endswith("spool"), "readings" in name))
                     cpu[name] += cpu_of_children() - before
         for name in ("Python", "TypeScript"):
             adds = statistics.median(add_rate(commands[name], args.items) for _ in range(args.runs))
-            print(f"{name + ', spool':18} {adds:10,.0f} adds per second of CPU time, without delivery")
+            print(f"{name + ', spool':23} {adds:10,.0f} adds per second of CPU time, without delivery")
     for name, runs in rates.items():
-        print(f"{name:18} {statistics.median(runs):10,.0f} items/s ({min(runs):,.0f} to {max(runs):,.0f})", end="")
+        print(f"{name:23} {statistics.median(runs):10,.0f} items/s ({min(runs):,.0f} to {max(runs):,.0f})", end="")
         print(f", {args.items * args.runs / cpu[name]:,.0f} per second of the client's CPU time")
 
 

@@ -23,6 +23,14 @@ async def add_reading(client: Any, given: dict[str, Any]) -> Any:
         return {"invalid": str(error)}
 
 
+async def fill_readings(client: Any, tenant: str, count: int) -> None:
+    now, cost = datetime.now(timezone.utc), Decimal("0.0125")
+    for n in range(count):
+        dimensions = {"model": "small", "region": "eu-west", "user": f"user-{n % 1000}"}
+        if added := client.add_reading(tenant, f"request-{n}", {"tokens": n, "cost": cost}, now, dimensions):
+            await added
+
+
 async def spend(client: Any, given: dict[str, Any], deadline: float | None = None) -> Any:
     time = datetime.fromtimestamp(given["time"] / 1000, timezone.utc) if "time" in given else None
     try:
@@ -65,6 +73,8 @@ async def run(client, method, args):
             if added := client.add(args[0], f"user-{n}"):
                 await added
         return None
+    if method == "fill_readings":
+        return await fill_readings(client, *args)
     adapters = {
         "add": lambda tenant, id, at=None: client.add(tenant, id, at and datetime.fromtimestamp(at, timezone.utc)),
         "close": getattr(client, "aclose", None),
