@@ -18,15 +18,14 @@ use utoipa_axum::routes;
 
 use super::ids::{cohorts, items, usage};
 use super::metering::{meters, reading_list, reading_lookup};
-use super::openapi_types::IdText;
 use super::operation::erasure;
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
 use crate::request::grant::Grant;
 use crate::request::held_tokens::HeldTokens;
-use crate::request::meter_query::NameText;
 use crate::request::params::{PathParams, QueryParams};
+use crate::request::text_schemas::{IdText, NameText, TenantText};
 use crate::response::Whole;
 
 type Route = UtoipaMethodRouter<Arc<App>>;
@@ -38,7 +37,7 @@ type Route = UtoipaMethodRouter<Arc<App>>;
 struct NameParams {
     /// The tenant.
     #[param(inline, example = "asd")]
-    tenant: super::ids::counts::TenantText,
+    tenant: TenantText,
     /// The item's id.
     #[param(inline, example = "5")]
     id: IdText,

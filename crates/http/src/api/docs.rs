@@ -15,11 +15,11 @@ use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityScheme};
 use utoipa::{Modify, OpenApi, openapi};
 use utoipa_swagger_ui::Config;
 
-use super::ids::counts;
 use crate::app::App;
 use crate::error::Problem;
 use crate::request::grant::Needed;
 use crate::request::params::PathParams;
+use crate::request::text_schemas::TenantText;
 use crate::response::JSON;
 use crate::route_table::RouteTable;
 
@@ -34,7 +34,7 @@ use crate::route_table::RouteTable;
             (RFC 9457). After a 503, the same request can be sent again unchanged.",
     ),
     servers((url = ".")),
-    components(schemas(counts::TenantText)),
+    components(schemas(TenantText)),
     modifiers(&KeyScheme),
     security((), ("key" = [])),
     tags(
@@ -138,6 +138,7 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
+    use crate::api::ids::counts::COUNT_ROUTE;
     use crate::api::ids::events::EVENTS_ROUTE;
     use crate::api::ids::items::ITEMS_ROUTE;
     use crate::request::params::{
@@ -211,7 +212,7 @@ mod tests {
         let paths = description["paths"].as_object().expect("paths");
         assert_eq!(paths.len(), 40);
         assert!(
-            [ITEMS_ROUTE, EVENTS_ROUTE, counts::COUNT_ROUTE]
+            [ITEMS_ROUTE, EVENTS_ROUTE, COUNT_ROUTE]
                 .iter()
                 .all(|route| paths.contains_key(*route))
         );

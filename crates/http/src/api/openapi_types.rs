@@ -5,6 +5,7 @@
 use utoipa::{IntoParams, IntoResponses};
 
 use crate::error::{PROBLEM_JSON, Problem};
+use crate::request::text_schemas::{IdText, TokenText};
 
 /// The error responses of every read.
 #[derive(IntoResponses)]
@@ -82,16 +83,6 @@ pub(crate) struct TenantParam {
     tenant: String,
 }
 
-/// An item's id.
-#[derive(utoipa::ToSchema)]
-#[schema(
-    min_length = 1,
-    max_length = 512,
-    pattern = "^(?!\\.{1,2}$)[^\\u0000-\\u001f\\u007f-\\u009f]+$"
-)]
-#[expect(dead_code, reason = "used only for the OpenAPI description")]
-pub(super) struct IdText(String);
-
 /// The id in a path.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Path)]
@@ -101,12 +92,6 @@ pub(crate) struct IdParam {
     #[param(inline, example = "5")]
     id: IdText,
 }
-
-/// A token.
-#[derive(utoipa::ToSchema)]
-#[schema(min_length = 28, pattern = "^[A-Za-z0-9_,-]+$")]
-#[expect(dead_code, reason = "used only for the OpenAPI description")]
-struct TokenText(String);
 
 /// The tokens that a write merges with its own.
 #[derive(IntoParams)]

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use utoipa::IntoParams;
 
 use super::params::QueryParams;
+use super::text_schemas::NameText;
 use crate::error::Problem;
 use headcount_calendar::Schedule;
 use headcount_model::{
@@ -25,16 +26,6 @@ const LIMITS_DEFAULT: (usize, usize) = (100, 1_000);
 pub(crate) const TENANTS_MAX: usize = 1_000;
 /// Maximum number of `where` parameters.
 const FILTERS_MAX: usize = 256;
-
-/// The name of a meter or a dimension.
-#[derive(utoipa::ToSchema)]
-#[schema(
-    min_length = 1,
-    max_length = 64,
-    pattern = "^(?!\\.{1,2}$)[^,:/=\\u0000-\\u001f\\u007f-\\u009f]+$"
-)]
-#[expect(dead_code, reason = "used only for the OpenAPI description")]
-pub(crate) struct NameText(String);
 
 /// What a read of a meter selects.
 #[derive(IntoParams)]

@@ -10,3 +10,4 @@ pub(crate) mod origin;
 pub(crate) mod params;
 pub(crate) mod plain;
 pub(crate) mod post_query;
+pub(crate) mod text_schemas;

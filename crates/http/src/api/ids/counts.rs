@@ -17,6 +17,7 @@ use crate::connection::caller::Caller;
 use crate::error::{Problem, to_json};
 use crate::request::grant::Grant;
 use crate::request::params::{COUNT_PARAMS, COUNTS_PARAMS, PathParams, QueryParams};
+use crate::request::text_schemas::TenantText;
 use crate::response::{Whole, whole};
 use headcount_coordinator::{Divide, Read, ReadOptions};
 use headcount_model::{Partition, TenantName};
@@ -27,19 +28,6 @@ pub(crate) const COUNT_ROUTE: &str = "/items/{tenant}/count";
 
 /// Maximum number of tenants in one request to `GET /counts`.
 const TENANTS_ASKED_MAX: usize = 1_000;
-
-/// A tenant's name.
-#[derive(ToSchema)]
-#[schema(
-    min_length = 1,
-    max_length = 256,
-    pattern = "^(?!\\.{1,2}$)[^\\u0000-\\u001f\\u007f-\\u009f]+$"
-)]
-#[expect(
-    dead_code,
-    reason = "used only for the OpenAPI description; `QueryParams` parses the parameter"
-)]
-pub(crate) struct TenantText(String);
 
 /// The count of a tenant.
 #[derive(Debug, Serialize, ToSchema)]

@@ -23,12 +23,11 @@ use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
 use crate::request::grant::Grant;
-use crate::request::meter_query::{
-    self, NameText, Ranked, SelectionParams, TENANTS_MAX, TopParam, page_of,
-};
+use crate::request::meter_query::{self, Ranked, SelectionParams, TENANTS_MAX, TopParam, page_of};
 use crate::request::params::{
     ALL_METER_PARAMS, ALL_METERS_PARAMS, COUNT_PARAMS, METER_PARAMS, PathParams, QueryParams,
 };
+use crate::request::text_schemas::NameText;
 use crate::response::Whole;
 use headcount_calendar::{Resolution, Schedule};
 use headcount_coordinator::{Read, ReadOptions};

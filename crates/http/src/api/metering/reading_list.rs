@@ -21,8 +21,9 @@ use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::{Problem, utc_or_null};
 use crate::request::grant::Grant;
-use crate::request::meter_query::{self, NameText};
+use crate::request::meter_query;
 use crate::request::params::{LIST_PARAMS, PathParams, QueryParams};
+use crate::request::text_schemas::NameText;
 use crate::response::Whole;
 use headcount_calendar::{Resolution, UtcTime};
 use headcount_model::{

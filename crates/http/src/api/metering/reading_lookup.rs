@@ -11,15 +11,15 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::meter_reads::MeterReads;
 use super::reading_list::rfc_3339;
-use crate::api::ids::counts::TenantText;
 use crate::api::openapi_types::{
-    IdParam, IdText, KeyProblems, LongQueryProblems, ReadParams, ReadProblems, TenantParam,
+    IdParam, KeyProblems, LongQueryProblems, ReadParams, ReadProblems, TenantParam,
 };
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
 use crate::request::grant::Grant;
 use crate::request::params::{BY_ID_PARAMS, ITEM_PARAMS, PathParams, QueryParams, item_hash};
+use crate::request::text_schemas::{IdText, TenantText};
 use crate::response::Whole;
 use headcount_calendar::UtcTime;
 use headcount_model::{Decimal, ExpiredRevisions, MeterQuestion, Versions};
