@@ -18,7 +18,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
 
 use crate::error::Problem;
-use crate::request::params::TIMEOUT_MS_MAX;
+use crate::request::known::TIMEOUT_MS_MAX;
 use headcount_coordinator::{ReadError, ReadOptions};
 use headcount_model::Measure;
 use headcount_rpc::Share;

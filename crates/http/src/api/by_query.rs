@@ -10,7 +10,6 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::routing::{self, MethodRouter};
-use utoipa::IntoParams;
 use utoipa::openapi::RefOr;
 use utoipa::openapi::path::{Operation, ParameterIn};
 use utoipa_axum::router::UtoipaMethodRouter;
@@ -24,27 +23,11 @@ use crate::connection::caller::Caller;
 use crate::error::Problem;
 use crate::request::grant::Grant;
 use crate::request::held_tokens::HeldTokens;
+use crate::request::known::{ID, METER, TENANT};
 use crate::request::params::{PathParams, QueryParams};
-use crate::request::text_schemas::{IdText, NameText, TenantText};
 use crate::response::Whole;
 
 type Route = UtoipaMethodRouter<Arc<App>>;
-
-/// The query parameters that replace path parameters.
-#[derive(IntoParams)]
-#[into_params(parameter_in = Query)]
-#[expect(dead_code, reason = "used only for the OpenAPI description")]
-struct NameParams {
-    /// The tenant.
-    #[param(inline, example = "asd")]
-    tenant: TenantText,
-    /// The item's id.
-    #[param(inline, example = "5")]
-    id: IdText,
-    /// The meter.
-    #[param(inline, example = "cost")]
-    meter: NameText,
-}
 
 /// Declares an alias of the route of `$original`. The handler's name is the operation id.
 macro_rules! alias {
@@ -102,7 +85,7 @@ fn alias_of(original: Route, path: &str, id: &str, handler: MethodRouter<Arc<App
 
 /// Replaces each path parameter by the query parameter of the same name.
 fn move_names_to_query(operation: &mut Operation) {
-    let names = NameParams::into_params(|| Some(ParameterIn::Query));
+    let names = [TENANT, ID, METER].map(|param| param.to_openapi());
     for parameter in operation.parameters.iter_mut().flatten() {
         if let RefOr::T(parameter) = parameter
             && let Some(in_query) = names.iter().find(|query| query.name == parameter.name)
@@ -119,7 +102,7 @@ async fn get_item_by_query(
     grant: Grant,
     mut query: QueryParams,
 ) -> Result<Whole, Problem> {
-    let names = (query.take("tenant")?, query.take("id")?);
+    let names = (query.take(TENANT)?, query.take(ID)?);
     items::get_item(app, caller, grant, PathParams(names), query).await
 }
 
@@ -129,7 +112,7 @@ async fn get_usage_by_query(
     grant: Grant,
     mut query: QueryParams,
 ) -> Result<Whole, Problem> {
-    usage::get_usage(app, caller, grant, PathParams(query.take("tenant")?), query).await
+    usage::get_usage(app, caller, grant, PathParams(query.take(TENANT)?), query).await
 }
 
 async fn get_cohorts_by_query(
@@ -138,7 +121,7 @@ async fn get_cohorts_by_query(
     grant: Grant,
     mut query: QueryParams,
 ) -> Result<Whole, Problem> {
-    cohorts::get_cohorts(app, caller, grant, PathParams(query.take("tenant")?), query).await
+    cohorts::get_cohorts(app, caller, grant, PathParams(query.take(TENANT)?), query).await
 }
 
 async fn get_reading_by_query(
@@ -147,7 +130,7 @@ async fn get_reading_by_query(
     grant: Grant,
     mut query: QueryParams,
 ) -> Result<Whole, Problem> {
-    let names = (query.take("tenant")?, query.take("id")?);
+    let names = (query.take(TENANT)?, query.take(ID)?);
     reading_lookup::get_reading(app, caller, grant, PathParams(names), query).await
 }
 
@@ -157,7 +140,7 @@ async fn get_readings_by_query(
     grant: Grant,
     mut query: QueryParams,
 ) -> Result<Whole, Problem> {
-    reading_list::get_readings(app, caller, grant, PathParams(query.take("tenant")?), query).await
+    reading_list::get_readings(app, caller, grant, PathParams(query.take(TENANT)?), query).await
 }
 
 async fn get_meters_by_query(
@@ -166,7 +149,7 @@ async fn get_meters_by_query(
     grant: Grant,
     mut query: QueryParams,
 ) -> Result<Whole, Problem> {
-    let names = query.take("tenant")?;
+    let names = query.take(TENANT)?;
     meters::get_meters(app, caller, grant, PathParams(names), query).await
 }
 
@@ -176,7 +159,7 @@ async fn get_meter_by_query(
     grant: Grant,
     mut query: QueryParams,
 ) -> Result<Whole, Problem> {
-    let names = (query.take("tenant")?, query.take("meter")?);
+    let names = (query.take(TENANT)?, query.take(METER)?);
     meters::get_meter(app, caller, grant, PathParams(names), query).await
 }
 
@@ -186,14 +169,7 @@ async fn erase_by_query(
     earlier: HeldTokens,
     mut query: QueryParams,
 ) -> Result<Whole, Problem> {
-    erasure::erase_tenant(
-        app,
-        grant,
-        earlier,
-        PathParams(query.take("tenant")?),
-        query,
-    )
-    .await
+    erasure::erase_tenant(app, grant, earlier, PathParams(query.take(TENANT)?), query).await
 }
 
 async fn reopen_by_query(
@@ -201,5 +177,5 @@ async fn reopen_by_query(
     grant: Grant,
     mut query: QueryParams,
 ) -> Result<Whole, Problem> {
-    erasure::reopen_tenant(app, grant, PathParams(query.take("tenant")?), query).await
+    erasure::reopen_tenant(app, grant, PathParams(query.take(TENANT)?), query).await
 }

@@ -141,12 +141,6 @@ mod tests {
     use crate::api::ids::counts::COUNT_ROUTE;
     use crate::api::ids::events::EVENTS_ROUTE;
     use crate::api::ids::items::ITEMS_ROUTE;
-    use crate::request::params::{
-        ALL_METER_PARAMS, ALL_METERS_PARAMS, ALL_USAGE_PARAMS, BY_ID_PARAMS, COHORTS_PARAMS,
-        COUNT_PARAMS, COUNTS_PARAMS, ERASE_PARAMS, EVENTS_PARAMS, EXPIRE_PARAMS, ITEM_PARAMS,
-        LIST_PARAMS, METER_PARAMS, METER_TOTAL_PARAMS, POST_PARAMS, PURGE_PARAMS, READINGS_PARAMS,
-        READY_PARAMS, TENANTS_PARAMS, USAGE_PARAMS,
-    };
 
     fn description() -> Value {
         serde_json::to_value(crate::api::public_routes().take_description()).expect("JSON")
@@ -216,62 +210,5 @@ mod tests {
                 .iter()
                 .all(|route| paths.contains_key(*route))
         );
-    }
-
-    #[test]
-    fn the_parameters_that_are_described_are_those_that_are_taken() {
-        let description: Value = description();
-        let paths = description["paths"].as_object().expect("paths");
-        let operations = paths.iter().flat_map(|(path, operations)| {
-            let operations = operations.as_object().expect("methods").iter();
-            operations.map(move |(method, operation)| (path, method, operation))
-        });
-        for (path, method, operation) in operations {
-            let parameters = operation["parameters"].as_array();
-            let mut described: Vec<_> = parameters
-                .into_iter()
-                .flatten()
-                .filter(|parameter| parameter["in"] == "query")
-                .filter_map(|parameter| parameter["name"].as_str())
-                .collect();
-            let taken = match path.as_str() {
-                "/items" | "/voids" | "/readings/voids" => POST_PARAMS,
-                "/readings" => READINGS_PARAMS,
-                "/items/{tenant}/readings/{id}" if method == "get" => ITEM_PARAMS,
-                "/items/{tenant}/readings" => LIST_PARAMS,
-                "/tenant/readings" => &[&["tenant"], LIST_PARAMS].concat(),
-                "/items/{tenant}/meters" => COUNT_PARAMS,
-                "/items/{tenant}/meters/{meter}" => METER_PARAMS,
-                "/meters/{meter}" => ALL_METER_PARAMS,
-                "/meters/{meter}/total" => METER_TOTAL_PARAMS,
-                "/meters" => ALL_METERS_PARAMS,
-                "/readings/by-id" => BY_ID_PARAMS,
-                "/tenant/meters" => &[&["tenant"], COUNT_PARAMS].concat(),
-                "/tenant/meter" => &[&["tenant", "meter"], METER_PARAMS].concat(),
-                "/events" => EVENTS_PARAMS,
-                "/items/{tenant}/usage" => USAGE_PARAMS,
-                "/tenant/usage" => &[&["tenant"], USAGE_PARAMS].concat(),
-                "/items/{tenant}/cohorts" => COHORTS_PARAMS,
-                "/tenant/cohorts" => &[&["tenant"], COHORTS_PARAMS].concat(),
-                "/tenant/item" | "/tenant/reading" => &[&["tenant", "id"], ITEM_PARAMS].concat(),
-                "/tenant" => &[&["tenant"], ERASE_PARAMS].concat(),
-                "/tenant/reopen" => &["tenant"],
-                "/usage" => ALL_USAGE_PARAMS,
-                "/items/{tenant}/count" => COUNT_PARAMS,
-                "/items/{tenant}/ids/{id}" if method == "get" => ITEM_PARAMS,
-                "/tenants/{tenant}" | "/tenants/growing" if method == "delete" => ERASE_PARAMS,
-                "/expire" if method == "post" => EXPIRE_PARAMS,
-                "/expire" => COUNT_PARAMS,
-                "/purge" => PURGE_PARAMS,
-                "/counts" => COUNTS_PARAMS,
-                "/tenants" => TENANTS_PARAMS,
-                "/readyz" => READY_PARAMS,
-                _ => &[],
-            };
-            let mut taken = taken.to_vec();
-            described.sort_unstable();
-            taken.sort_unstable();
-            assert_eq!(described, taken, "{method} {path}");
-        }
     }
 }

@@ -1,11 +1,11 @@
-//! Parameters and error responses that several routes share in the OpenAPI description.
+//! Path parameters, headers and error responses that routes share in the OpenAPI description.
 //!
 //! Invariant: these types only describe the API. The module `request` does the parsing.
 
 use utoipa::{IntoParams, IntoResponses};
 
 use crate::error::{PROBLEM_JSON, Problem};
-use crate::request::text_schemas::{IdText, TokenText};
+use crate::request::text_schemas::IdText;
 
 /// The error responses of every read.
 #[derive(IntoResponses)]
@@ -103,41 +103,4 @@ pub(crate) struct HeldParam {
     /// `after` is omitted.
     #[param(rename = "Headcount-After", nullable = false)]
     after: Option<String>,
-}
-
-/// The options of a read.
-#[derive(IntoParams)]
-#[into_params(parameter_in = Query)]
-#[expect(
-    dead_code,
-    reason = "used only for the OpenAPI description; `QueryParams` parses the parameters"
-)]
-pub(crate) struct ReadParams {
-    /// The `token` of a response to a post, a void or an erasure. An exact answer includes the
-    /// effect of that request. Up to 128 tokens can be given: repeat the parameter, or put commas
-    /// between them.
-    #[param(inline, nullable = false, max_items = 128)]
-    after: Option<Vec<TokenText>>,
-    /// What an answer must include to be exact. `session` (default): every item that this
-    /// coordinator acknowledged before, and nothing less than its earlier answers. `strong`: every
-    /// item that any coordinator acknowledged before. `eventual`: no requirement; the answer is
-    /// what is known immediately, and is never exact.
-    #[param(inline, nullable = false)]
-    consistency: Option<ConsistencyParam>,
-    /// Maximum time to wait for an exact answer, in milliseconds; 5,000 by default. After that, the
-    /// answer is what is known, with `exact` false; a `strong` read fails with 503.
-    #[param(minimum = 0, maximum = 30_000, nullable = false)]
-    timeout_ms: Option<u64>,
-}
-
-#[derive(utoipa::ToSchema)]
-#[schema(rename_all = "lowercase")]
-#[expect(
-    dead_code,
-    reason = "used only for the OpenAPI description; `QueryParams` parses the parameter"
-)]
-pub(crate) enum ConsistencyParam {
-    Session,
-    Strong,
-    Eventual,
 }

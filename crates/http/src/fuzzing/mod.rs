@@ -20,7 +20,8 @@ use parking_lot::Mutex;
 use crate::body::decompress::unpack;
 use crate::body::media::Packing;
 use crate::body::memory_budget::{Client, MemoryBudget};
-use crate::request::params::{COUNTS_PARAMS, QueryParams, TENANTS_PARAMS, path_segment, tenant};
+use crate::request::known::{CountsParams, LIMIT, PARTIAL, PREFIX, TenantsParams};
+use crate::request::params::{QueryParams, path_segment, tenant};
 use crate::request::plain::{Head, Input};
 use headcount_model::Partitioning;
 pub use sequence::request_sequence;
@@ -49,10 +50,10 @@ pub fn unpacked(is_gzip: bool, body: &[u8], bytes_max: usize) -> Option<Vec<u8>>
 pub fn query(raw: &str) -> Option<Vec<(String, String)>> {
     let _ = path_segment(raw).map(|text| tenant(&text));
     let query = QueryParams::parse(raw).ok()?;
-    let _ = (query.only(COUNTS_PARAMS), query.only(TENANTS_PARAMS));
-    let _ = (query.text("prefix", 10), query.flag("partial"));
+    let _ = [CountsParams::ALL, TenantsParams::ALL].map(|known| query.only(known));
+    let _ = (query.text(PREFIX), query.flag(PARTIAL));
     let _ = (
-        query.number("limit", 1, 1_000),
+        query.number(LIMIT),
         query.read_options(Partitioning::SINGLE),
     );
     Some(query.pairs())

@@ -10,7 +10,7 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName};
 
-use super::params::TOKENS_MAX;
+use super::known::TOKENS_MAX;
 use headcount_model::Token;
 
 const HEADER: HeaderName = HeaderName::from_static("headcount-after");

@@ -4,91 +4,25 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use utoipa::IntoParams;
-
+use super::known;
 use super::params::QueryParams;
-use super::text_schemas::NameText;
 use crate::error::Problem;
 use headcount_calendar::Schedule;
 use headcount_model::{
     Aggregate, DIMENSIONS_MAX, DISTINCT_PAIRS_MAX, Decimal, DistinctOf, METER_CELLS_MAX,
-    METER_GROUPS_MAX, MeterPageQuery, PageEnd, Quarter, TenantSpan, check_dimension,
-    check_meter_name,
+    MeterPageQuery, PageEnd, Quarter, TenantSpan, check_dimension, check_meter_name,
 };
 
-/// The greatest `limit`.
-const LIMIT_MAX: u64 = METER_GROUPS_MAX as u64;
-/// The greatest `top`.
-const TOP_MAX: u64 = 1_000;
 /// The default numbers of tenants and groups per page.
 const LIMITS_DEFAULT: (usize, usize) = (100, 1_000);
 /// Maximum number of tenants per page.
 pub(crate) const TENANTS_MAX: usize = 1_000;
-/// Maximum number of `where` parameters.
-const FILTERS_MAX: usize = 256;
-
-/// What a read of a meter selects.
-#[derive(IntoParams)]
-#[into_params(parameter_in = Query)]
-#[expect(dead_code, reason = "used only for the OpenAPI description")]
-pub(crate) struct SelectionParams {
-    /// How a bucket's values are aggregated; `sum` by default. `latest` is the value with the
-    /// latest time, or the greatest such value in a tie. `distinct` counts the distinct values of
-    /// the dimension `of`. `digest` is a checksum of the listed readings; digests add up modulo
-    /// 2^96.
-    #[param(inline, nullable = false)]
-    measure: Option<AggregateParam>,
-    /// With `measure=distinct`, and only then: the dimension whose values are counted.
-    #[param(inline, nullable = false)]
-    of: Option<NameText>,
-    /// Up to 8 dimensions, with commas between them. The answer has a group for each combination.
-    #[param(nullable = false, example = "model")]
-    by: Option<String>,
-    /// `name:value` selects readings whose dimension has this value. `name:` selects readings
-    /// without the dimension. If repeated, filters on the same name are combined with OR, and
-    /// filters on different names with AND.
-    #[param(rename = "where", nullable = false, max_items = 256)]
-    filter: Option<Vec<String>>,
-    /// Maximum number of groups (1,000 by default) and of tenants (100 by default) in the page. A
-    /// page may be short even though more follow. Only the last page has no `next_cursor`.
-    #[param(nullable = false, minimum = 1, maximum = 10_000)]
-    limit: Option<u64>,
-    /// The `next_cursor` of the previous page.
-    #[param(nullable = false)]
-    cursor: Option<String>,
-}
-
-/// The length of a ranking. Older routes list it last, because generated clients pass parameters by
-/// position.
-#[derive(IntoParams)]
-#[into_params(parameter_in = Query)]
-#[expect(dead_code, reason = "used only for the OpenAPI description")]
-pub(crate) struct TopParam {
-    /// Returns only this many groups of `by`, with the greatest total first and without a cursor.
-    /// The invoice run ranks tenants instead, and then takes no `by`. Ties keep their usual order,
-    /// and null totals come last. Excludes `limit`, `cursor` and `measure=digest`. `top` times the
-    /// number of buckets is at most 100,000.
-    #[param(nullable = false, minimum = 1, maximum = 1_000)]
-    top: Option<u64>,
-}
 
 /// What a route ranks.
 #[derive(Clone, Copy)]
 pub(crate) enum Ranked {
     Groups,
     Tenants,
-}
-
-#[derive(utoipa::ToSchema)]
-#[schema(rename_all = "lowercase")]
-#[expect(dead_code, reason = "used only for the OpenAPI description")]
-enum AggregateParam {
-    Sum,
-    Count,
-    Max,
-    Latest,
-    Distinct,
-    Digest,
 }
 
 fn invalid(detail: impl std::fmt::Display) -> Problem {
@@ -102,7 +36,7 @@ pub(crate) fn name<'n>(what: &str, name: &'n str) -> Result<&'n str, Problem> {
         .map_err(|error| invalid(format!("{what} {error}")))
 }
 
-/// Parses the parameters of [`SelectionParams`].
+/// Parses `measure`, `of`, `by`, `where`, `limit` and `cursor`.
 pub(crate) fn page_of(
     tenants: Vec<TenantSpan>,
     meter: &str,
@@ -111,7 +45,7 @@ pub(crate) fn page_of(
 ) -> Result<MeterPageQuery, Problem> {
     let (aggregate, distinct) = measure(params)?;
     let by = params
-        .one("by")?
+        .one(known::BY)?
         .into_iter()
         .flat_map(|list| list.split(','));
     let by = by.map(|dimension| name("A dimension in by", dimension).map(str::to_owned));
@@ -121,9 +55,7 @@ pub(crate) fn page_of(
             "by may name {DIMENSIONS_MAX} dimensions, each once"
         )));
     }
-    let limit = params
-        .number("limit", 1, LIMIT_MAX)?
-        .map(|limit| limit as usize);
+    let limit = params.number(known::LIMIT)?;
     let mut instants_ms = schedule.boundaries_ms();
     if (instants_ms.iter()).all(|time_ms| Quarter::of_ms(*time_ms).start_ms() == *time_ms) {
         instants_ms.clear();
@@ -137,7 +69,7 @@ pub(crate) fn page_of(
         instants_ms,
         filter: filter(params)?,
         after: params
-            .one("cursor")?
+            .one(known::CURSOR)?
             .map(|cursor| page_end(cursor, by.len()))
             .transpose()?,
         by,
@@ -149,13 +81,13 @@ pub(crate) fn page_of(
 /// Parses `measure` and `of`.
 fn measure(params: &QueryParams) -> Result<(Aggregate, Option<DistinctOf>), Problem> {
     let measure = params
-        .one("measure")?
+        .one(known::MEASURE)?
         .unwrap_or(Aggregate::default().as_str());
     let aggregate = Aggregate::ALL
         .iter()
         .find(|known| known.as_str() == measure);
     let unknown = || invalid("measure must be sum, count, max, latest, distinct or digest");
-    match (*aggregate.ok_or_else(unknown)?, params.one("of")?) {
+    match (*aggregate.ok_or_else(unknown)?, params.one(known::OF)?) {
         (Aggregate::Distinct, Some(of)) => {
             let name = name("of names one dimension, which", of)?.to_owned();
             Ok((
@@ -176,11 +108,12 @@ fn measure(params: &QueryParams) -> Result<(Aggregate, Option<DistinctOf>), Prob
 
 /// Parses `where`.
 pub(crate) fn filter(params: &QueryParams) -> Result<BTreeMap<String, BTreeSet<String>>, Problem> {
-    if params.all("where").count() > FILTERS_MAX {
-        return Err(invalid(format!("where may be given {FILTERS_MAX} times")));
+    let max = known::WHERE.max;
+    if params.all(known::WHERE).count() > max {
+        return Err(invalid(format!("where may be given {max} times")));
     }
     let mut filter = BTreeMap::<_, BTreeSet<_>>::new();
-    for given in params.all("where") {
+    for given in params.all(known::WHERE) {
         let form = || invalid("where must be like model:large, or model: for a missing one");
         let (dimension, text) = given.split_once(':').ok_or_else(form)?;
         check_dimension(text).map_err(|error| invalid(format!("A value in where {error}")))?;
@@ -208,7 +141,7 @@ pub(crate) fn wrong_cursor() -> Problem {
 
 /// Parses `at_least`.
 pub(crate) fn at_least(params: &QueryParams) -> Result<Option<Decimal>, Problem> {
-    let least = params.one("at_least")?.map(Decimal::sum).transpose();
+    let least = params.one(known::AT_LEAST)?.map(Decimal::sum).transpose();
     least.map_err(|error| invalid(format!("at_least {error}")))
 }
 
@@ -218,7 +151,7 @@ pub(crate) fn top(
     asked: &MeterPageQuery,
     ranked: Ranked,
 ) -> Result<Option<usize>, Problem> {
-    let Some(top) = params.number("top", 1, TOP_MAX)?.map(|top| top as usize) else {
+    let Some(top) = params.number(known::TOP)? else {
         return Ok(None);
     };
     let buckets = asked.period.buckets();
@@ -228,7 +161,7 @@ pub(crate) fn top(
             "top ranks tenants here, so it excludes by. To rank groups, read one tenant's meter, \
              or /meters/{meter}/total"
         }
-        _ if params.one("limit")?.is_some() || asked.after.is_some() => {
+        _ if params.one(known::LIMIT)?.is_some() || asked.after.is_some() => {
             "A ranking has no pages. Remove limit and cursor, or top"
         }
         _ if asked.aggregate == Aggregate::Digest => {

@@ -5,6 +5,7 @@
 pub(crate) mod grant;
 pub(crate) mod headers;
 pub(crate) mod held_tokens;
+pub(crate) mod known;
 pub(crate) mod meter_query;
 pub(crate) mod origin;
 pub(crate) mod params;

@@ -17,6 +17,7 @@ use jiff::tz::TimeZone;
 use percent_encoding::percent_decode_str;
 use serde::de::DeserializeOwned;
 
+use super::known::{AFTER, CONSISTENCY, Param, TIMEOUT_MS, TOKENS_MAX, TZ};
 use crate::error::Problem;
 use headcount_calendar::zone;
 use headcount_coordinator::{Consistency, ReadOptions};
@@ -25,140 +26,19 @@ use headcount_model::{
 };
 
 /// The default of `timeout_ms`.
-pub(crate) const TIMEOUT_MS_DEFAULT: u64 = 5_000;
-/// The maximum of `timeout_ms`.
-pub(crate) const TIMEOUT_MS_MAX: u64 = 30_000;
-
-/// The maximum number of tokens in a request.
-pub(crate) const TOKENS_MAX: usize = 128;
-
-/// The parameters of `GET /readyz`.
-pub(crate) const READY_PARAMS: &[&str] = &["for"];
-/// The parameters of `DELETE /tenants/{tenant}`.
-pub(crate) const ERASE_PARAMS: &[&str] = &["dry_run"];
-/// The parameters of `POST /readings`.
-pub(crate) const READINGS_PARAMS: &[&str] = &[
-    "values",
-    "dimensions",
-    "revision_field",
-    "time_field",
-    "tz",
-    "partial",
-    "id_field",
-    "tenant_field",
-    "tenant",
-];
-/// The parameters of `POST /events`: as for readings, without the mapping of amounts.
-pub(crate) const EVENTS_PARAMS: &[&str] = READINGS_PARAMS.split_at(3).1;
-/// The parameters of `POST /items` and `POST /voids`: as for events, without the time options.
-pub(crate) const POST_PARAMS: &[&str] = EVENTS_PARAMS.split_at(2).1;
-/// The parameters of `GET /items/{tenant}/count`, which are the options of every read.
-pub(crate) const COUNT_PARAMS: &[&str] = &["after", "consistency", "timeout_ms"];
-/// The parameters of `GET /items/{tenant}/ids/{id}`.
-pub(crate) const ITEM_PARAMS: &[&str] = COUNT_PARAMS;
-/// The parameters of `GET /counts`.
-pub(crate) const COUNTS_PARAMS: &[&str] = &["tenant", "after", "consistency", "timeout_ms"];
-/// The parameters of `GET /tenants`.
-pub(crate) const TENANTS_PARAMS: &[&str] = &[
-    "prefix",
-    "limit",
-    "cursor",
-    "after",
-    "consistency",
-    "timeout_ms",
-];
-/// The parameters of `GET /meters/{meter}`.
-pub(crate) const ALL_METER_PARAMS: &[&str] = &[
-    "prefix",
-    "at_least",
-    "by",
-    "top",
-    "where",
-    "limit",
-    "cursor",
-    "from",
-    "to",
-    "since",
-    "step",
-    "tz",
-    "measure",
-    "of",
-    "after",
-    "consistency",
-    "timeout_ms",
-];
-/// The parameters of `GET /items/{tenant}/meters/{meter}`: as above, without the tenant filters.
-pub(crate) const METER_PARAMS: &[&str] = ALL_METER_PARAMS.split_at(2).1;
-/// The parameters of `GET /meters/{meter}/total`.
-pub(crate) const METER_TOTAL_PARAMS: &[&str] = &[
-    "prefix",
-    "by",
-    "top",
-    "where",
-    "from",
-    "to",
-    "since",
-    "step",
-    "tz",
-    "measure",
-    "after",
-    "consistency",
-    "timeout_ms",
-];
-/// The parameters of `POST /expire`.
-pub(crate) const EXPIRE_PARAMS: &[&str] = &["before", "tz", "dry_run"];
-/// The parameters of `/purge`.
-pub(crate) const PURGE_PARAMS: &[&str] = &["readings"];
-/// The parameters of `GET /meters`.
-pub(crate) const ALL_METERS_PARAMS: &[&str] = &["prefix", "after", "consistency", "timeout_ms"];
-/// The parameters of `GET /readings/by-id`.
-pub(crate) const BY_ID_PARAMS: &[&str] = &["tenant", "id", "after", "consistency", "timeout_ms"];
-/// The parameters of `GET /items/{tenant}/readings`.
-pub(crate) const LIST_PARAMS: &[&str] = &[
-    "meter",
-    "where",
-    "order",
-    "limit",
-    "cursor",
-    "from",
-    "to",
-    "tz",
-    "after",
-    "consistency",
-    "timeout_ms",
-];
-/// The parameters of `GET /usage`.
-pub(crate) const ALL_USAGE_PARAMS: &[&str] = &[
-    "prefix",
-    "limit",
-    "cursor",
-    "measure",
-    "window",
-    "from",
-    "to",
-    "step",
-    "tz",
-    "after",
-    "consistency",
-    "timeout_ms",
-];
-/// The parameters of `GET /items/{tenant}/usage`: as above, without paging.
-pub(crate) const USAGE_PARAMS: &[&str] = ALL_USAGE_PARAMS.split_at(3).1;
-/// The parameters of `GET /items/{tenant}/cohorts`: as above, without `measure` and `window`.
-pub(crate) const COHORTS_PARAMS: &[&str] = USAGE_PARAMS.split_at(2).1;
-
+const TIMEOUT_MS_DEFAULT: usize = 5_000;
 /// Maximum number of characters of an unknown parameter's name that are compared and reported.
 const UNKNOWN_CHARS_MAX: usize = 64;
 
 /// The decoded query parameters of a request, in their order.
 pub(crate) struct QueryParams(Vec<(String, String)>);
 
-impl FromIterator<(&'static str, String)> for QueryParams {
-    fn from_iter<I: IntoIterator<Item = (&'static str, String)>>(pairs: I) -> Self {
+impl FromIterator<(&'static Param, String)> for QueryParams {
+    fn from_iter<I: IntoIterator<Item = (&'static Param, String)>>(pairs: I) -> Self {
         let pairs = pairs.into_iter();
         Self(
             pairs
-                .map(|(name, value)| (name.to_owned(), value))
+                .map(|(param, value)| (param.name.to_owned(), value))
                 .collect(),
         )
     }
@@ -188,10 +68,10 @@ impl QueryParams {
     }
 
     /// Rejects all parameters except those in `known`, which must not be empty.
-    pub(crate) fn only(&self, known: &[&str]) -> Result<(), Problem> {
+    pub(crate) fn only(&self, known: &[&Param]) -> Result<(), Problem> {
         let mut names = self.0.iter().map(|(name, _)| name.as_str());
         names
-            .find(|name| !known.contains(name))
+            .find(|name| !known.iter().any(|param| param.name == *name))
             .map_or(Ok(()), |name| Err(unknown(name, known)))
     }
 
@@ -207,7 +87,8 @@ impl QueryParams {
     }
 
     /// Returns all values of a parameter.
-    pub(crate) fn all<'q>(&'q self, name: &str) -> impl Iterator<Item = &'q str> {
+    pub(crate) fn all<'q>(&'q self, param: &Param) -> impl Iterator<Item = &'q str> {
+        let name = param.name;
         self.0
             .iter()
             .filter(move |(given, _)| given == name)
@@ -221,60 +102,61 @@ impl QueryParams {
     }
 
     /// Returns the value of a single-valued parameter.
-    pub(crate) fn one(&self, name: &str) -> Result<Option<&str>, Problem> {
-        let mut values = self.all(name);
+    pub(crate) fn one(&self, param: &Param) -> Result<Option<&str>, Problem> {
+        let mut values = self.all(param);
         let first = values.next();
         if values.next().is_some() {
             return Err(Problem::invalid_parameter(format!(
-                "{name} must not be repeated."
+                "{param} must not be repeated."
             )));
         }
         Ok(first)
     }
 
     /// Removes a single-valued parameter that must be there, and returns its value.
-    pub(crate) fn take(&mut self, name: &str) -> Result<String, Problem> {
+    pub(crate) fn take(&mut self, param: &Param) -> Result<String, Problem> {
         let missing = || {
             Problem::invalid_parameter(format!(
-                "{name} is missing: add it to the query, and check that no proxy drops that."
+                "{param} is missing: add it to the query, and check that no proxy drops that."
             ))
         };
-        let value = self.one(name)?.ok_or_else(missing)?.to_owned();
-        self.0.retain(|(given, _)| given != name);
+        let value = self.one(param)?.ok_or_else(missing)?.to_owned();
+        self.0.retain(|(given, _)| given != param.name);
         Ok(value)
     }
 
-    /// Returns a text of at most `chars_max` characters.
-    pub(crate) fn text(&self, name: &str, chars_max: usize) -> Result<Option<&str>, Problem> {
-        let text = self.one(name)?;
-        if text.is_some_and(|text| text.chars().nth(chars_max).is_some()) {
-            let detail = format!("{name} may have at most {chars_max} characters.");
+    /// Returns a text that does not exceed the parameter's maximum length.
+    pub(crate) fn text(&self, param: &Param) -> Result<Option<&str>, Problem> {
+        let text = self.one(param)?;
+        if text.is_some_and(|text| text.chars().nth(param.max).is_some()) {
+            let detail = format!("{param} may have at most {} characters.", param.max);
             return Err(Problem::invalid_parameter(detail));
         }
         Ok(text)
     }
 
-    /// Returns a whole number from `min` to `max`.
-    pub(crate) fn number(&self, name: &str, min: u64, max: u64) -> Result<Option<u64>, Problem> {
-        let Some(text) = self.one(name)? else {
+    /// Returns a whole number within the parameter's bounds.
+    pub(crate) fn number(&self, param: &Param) -> Result<Option<usize>, Problem> {
+        let Param { min, max, .. } = *param;
+        let Some(text) = self.one(param)? else {
             return Ok(None);
         };
         let digits = text.bytes().all(|byte| byte.is_ascii_digit());
         match text.parse() {
             Ok(number) if digits && (min..=max).contains(&number) => Ok(Some(number)),
             _ => Err(Problem::invalid_parameter(format!(
-                "{name} must be a whole number from {min} to {max}."
+                "{param} must be a whole number from {min} to {max}."
             ))),
         }
     }
 
     /// Returns the value of a flag; `false` if it is absent.
-    pub(crate) fn flag(&self, name: &str) -> Result<bool, Problem> {
-        match self.one(name)? {
+    pub(crate) fn flag(&self, param: &Param) -> Result<bool, Problem> {
+        match self.one(param)? {
             None | Some("false") => Ok(false),
             Some("true") => Ok(true),
             Some(_) => Err(Problem::invalid_parameter(format!(
-                "{name} must be true or false."
+                "{param} must be true or false."
             ))),
         }
     }
@@ -283,7 +165,7 @@ impl QueryParams {
     pub(crate) fn zone(&self) -> Result<Option<TimeZone>, Problem> {
         // Query decoding turns the + in Etc/GMT+5 into a space.
         let named = self
-            .one("tz")?
+            .one(TZ)?
             .map(|name| zone(&name.replace("GMT ", "GMT+")));
         let invalid = |error| Problem::invalid_parameter(format!("tz {error}."));
         named.transpose().map_err(invalid)
@@ -292,7 +174,7 @@ impl QueryParams {
     /// Returns the options of a read: `consistency`, `after` and `timeout_ms`. The tokens may
     /// name only partitions of `partitioning`.
     pub(crate) fn read_options(&self, partitioning: Partitioning) -> Result<ReadOptions, Problem> {
-        let consistency = match self.one("consistency")? {
+        let consistency = match self.one(CONSISTENCY)? {
             None | Some("session") => Consistency::Session,
             Some("strong") => Consistency::Strong,
             Some("eventual") => Consistency::Eventual,
@@ -302,18 +184,18 @@ impl QueryParams {
             }
         };
         let mut tokens = self.tokens(partitioning)?.into_iter();
-        let timeout_ms = self.number("timeout_ms", 0, TIMEOUT_MS_MAX)?;
+        let timeout_ms = self.number(TIMEOUT_MS)?;
         Ok(ReadOptions {
             consistency,
             after: tokens.next(),
             also_after: tokens.collect(),
-            timeout: Duration::from_millis(timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT)),
+            timeout: Duration::from_millis(timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT) as u64),
         })
     }
 
     /// Decodes `after`, which may be repeated, and may have commas between tokens.
     fn tokens(&self, partitioning: Partitioning) -> Result<Vec<Token>, Problem> {
-        let mut texts = self.all("after").flat_map(|value| value.split(','));
+        let mut texts = self.all(AFTER).flat_map(|value| value.split(','));
         let tokens = texts.by_ref().take(TOKENS_MAX);
         let tokens = tokens.map(|text| after(text, partitioning)).collect();
         match texts.next() {
@@ -325,7 +207,10 @@ impl QueryParams {
     }
 }
 
-fn unknown(name: &str, known: &[&str]) -> Problem {
+fn unknown(name: &str, known: &[&Param]) -> Problem {
+    let mut known = known.to_vec();
+    known.sort_by_key(|param| param.position);
+    let known: Vec<_> = known.iter().map(|param| param.name).collect();
     let mut shown: String = name.chars().take(UNKNOWN_CHARS_MAX).collect();
     let lower = shown.to_lowercase();
     let distance = |known: &&&str| strsim::damerau_levenshtein(&lower, known);
@@ -426,6 +311,7 @@ pub(crate) fn item_hash(id: &str) -> Result<ItemHash, Problem> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::request::known::{CountsParams, ItemsParams, PARTIAL, ReadParams, TENANT};
     use headcount_model::Epoch;
 
     fn query(raw: &str) -> QueryParams {
@@ -434,15 +320,15 @@ mod tests {
 
     #[test]
     fn values_are_decoded_and_repeatable() {
-        let query = query("tenant=a%2Fb&tenant=c+d&&tenant=%C3%A9&x");
-        let tenants: Vec<_> = query.all("tenant").collect();
+        let query = query("tenant=a%2Fb&tenant=c+d&&tenant=%C3%A9&tz");
+        let tenants: Vec<_> = query.all(TENANT).collect();
         assert_eq!(tenants, ["a/b", "c d", "é"]);
-        assert_eq!(query.one("x").expect("once"), Some(""));
-        assert!(query.one("tenant").is_err());
+        assert_eq!(query.one(TZ).expect("once"), Some(""));
+        assert!(query.one(TENANT).is_err());
         assert!(QueryParams::parse("tenant=%ff").is_err());
     }
 
-    fn refusal(raw: &str, known: &[&str]) -> String {
+    fn refusal(raw: &str, known: &[&Param]) -> String {
         let refused = query(raw).only(known).expect_err(raw);
         serde_json::to_string(&refused).expect("JSON")
     }
@@ -456,7 +342,7 @@ mod tests {
             ("=x", "", ""),
             ("AFTER=x", "AFTER", "after"),
         ] {
-            let told = refusal(raw, COUNT_PARAMS);
+            let told = refusal(raw, ReadParams::ALL);
             let named = serde_json::to_string(&format!("Unknown parameter {name:?}."));
             let named = named.expect("JSON");
             assert!(told.contains(named.trim_matches('"')), "{told}");
@@ -466,19 +352,26 @@ mod tests {
             );
             assert!(told.contains("after, consistency, timeout_ms."), "{told}");
         }
-        let long = refusal(&"x".repeat(60_000), POST_PARAMS);
+        let long = refusal(&"x".repeat(60_000), ItemsParams::ALL);
         assert!(long.len() < 400, "{long}");
         assert!(
             query("tenant=a&tenant=b&after=x")
-                .only(COUNTS_PARAMS)
+                .only(CountsParams::ALL)
                 .is_ok()
         );
-        assert!(query("").only(POST_PARAMS).is_ok());
+        assert!(query("").only(ItemsParams::ALL).is_ok());
+    }
+
+    #[test]
+    fn an_error_lists_parameters_in_the_order_of_their_declarations() {
+        let told = refusal("x=1", ItemsParams::ALL);
+        let listed = "Known parameters: partial, id_field, tenant_field, tenant.";
+        assert!(told.contains(listed), "{told}");
     }
 
     #[test]
     fn a_flag_is_true_or_false() {
-        let flag = |raw| query(raw).flag("partial").ok();
+        let flag = |raw| query(raw).flag(PARTIAL).ok();
         assert_eq!(flag(""), Some(false));
         assert_eq!(flag("partial=false"), Some(false));
         assert_eq!(flag("partial=true"), Some(true));

@@ -8,13 +8,14 @@ use axum::extract::State;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::usage::{PeriodParams, key_name, read_one, schedule};
-use crate::api::openapi_types::{KeyProblems, ReadParams, ReadProblems, TenantParam};
+use super::usage::{key_name, read_one, schedule};
+use crate::api::openapi_types::{KeyProblems, ReadProblems, TenantParam};
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
 use crate::request::grant::Grant;
-use crate::request::params::{COHORTS_PARAMS, PathParams, QueryParams};
+use crate::request::known::CohortsParams;
+use crate::request::params::{PathParams, QueryParams};
 use crate::response::Whole;
 use headcount_model::{COHORTS_MAX, Measure, Partition, Shape};
 use headcount_rpc::UsageQuery;
@@ -76,7 +77,7 @@ pub(crate) struct CohortsAnswer<'a> {
     get,
     path = "/items/{tenant}/cohorts",
     tag = "counts",
-    params(TenantParam, PeriodParams, ReadParams),
+    params(TenantParam, CohortsParams),
     responses(
         (status = 200, description = "The cohorts of the tenant.", body = CohortsAnswer),
         ReadProblems,
@@ -90,7 +91,7 @@ pub(crate) async fn get_cohorts(
     PathParams(name): PathParams<String>,
     params: QueryParams,
 ) -> Result<Whole, Problem> {
-    params.only(COHORTS_PARAMS)?;
+    params.only(CohortsParams::ALL)?;
     let options = params.read_options(app.coordinator.partitioning())?;
     let tenant = grant.tenant(&name)?;
     let schedule = schedule(&params)?;

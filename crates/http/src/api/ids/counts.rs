@@ -9,15 +9,13 @@ use bytes::Bytes;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::api::openapi_types::{
-    KeyProblems, LongQueryProblems, ReadParams, ReadProblems, TenantParam,
-};
+use crate::api::openapi_types::{KeyProblems, LongQueryProblems, ReadProblems, TenantParam};
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::{Problem, to_json};
 use crate::request::grant::Grant;
-use crate::request::params::{COUNT_PARAMS, COUNTS_PARAMS, PathParams, QueryParams};
-use crate::request::text_schemas::TenantText;
+use crate::request::known::{CountsParams, Param, ReadParams, TENANTS};
+use crate::request::params::{PathParams, QueryParams};
 use crate::response::{Whole, whole};
 use headcount_coordinator::{Divide, Read, ReadOptions};
 use headcount_model::{Partition, TenantName};
@@ -25,9 +23,6 @@ use headcount_rpc::{CountsQuery, ReplicaQuery};
 
 /// The route of one tenant's count.
 pub(crate) const COUNT_ROUTE: &str = "/items/{tenant}/count";
-
-/// Maximum number of tenants in one request to `GET /counts`.
-const TENANTS_ASKED_MAX: usize = 1_000;
 
 /// The count of a tenant.
 #[derive(Debug, Serialize, ToSchema)]
@@ -84,7 +79,7 @@ pub(crate) async fn read<Q: Divide + ReplicaQuery>(
     app: &App,
     caller: &Caller,
     params: &QueryParams,
-    known: &[&str],
+    known: &[&Param],
     query: impl FnOnce() -> Result<Q, Problem>,
 ) -> Result<(Q, Read<Q::Output>), Problem> {
     params.only(known)?;
@@ -136,7 +131,7 @@ pub(crate) async fn count(
     query: &QueryParams,
 ) -> Result<Bytes, Problem> {
     let tenant = || Ok(CountsQuery(Arc::new([grant.tenant(name)?])));
-    let (_, read) = read(app, caller, query, COUNT_PARAMS, tenant).await?;
+    let (_, read) = read(app, caller, query, ReadParams::ALL, tenant).await?;
     let count = read.value.first().copied().unwrap_or(0);
     let erased = count == 0 && app.is_erased(name).await;
     let answer = CountAnswer {
@@ -156,19 +151,7 @@ pub(crate) async fn count(
     get,
     path = "/counts",
     tag = "counts",
-    params(
-        (
-            "tenant" = Vec<TenantText>,
-            Query,
-            style = Form,
-            explode,
-            description = "A tenant. Can be repeated, up to 1,000 times.",
-            min_items = 1,
-            max_items = 1_000,
-            example = json!(["asd"]),
-        ),
-        ReadParams,
-    ),
+    params(CountsParams),
     responses(
         (
             status = 200,
@@ -187,17 +170,19 @@ pub(crate) async fn get_counts(
     query: QueryParams,
 ) -> Result<Whole, Problem> {
     let tenants = || {
-        let tenants = query.all("tenant").take(TENANTS_ASKED_MAX + 1);
+        let max = TENANTS.max;
+        let tenants = query.all(TENANTS).take(max + 1);
         let tenants = tenants.map(|name| grant.tenant(name));
         let tenants: Arc<[TenantName]> = tenants.collect::<Result<_, _>>()?;
-        if tenants.is_empty() || tenants.len() > TENANTS_ASKED_MAX {
+        if tenants.is_empty() || tenants.len() > max {
             return Err(Problem::invalid_parameter(format!(
-                "A request must have 1 to {TENANTS_ASKED_MAX} tenants: ?tenant=a&tenant=b."
+                "A request must have 1 to {max} tenants: ?tenant=a&tenant=b."
             )));
         }
         Ok(CountsQuery(tenants))
     };
-    let (CountsQuery(tenants), read) = read(&app, &caller, &query, COUNTS_PARAMS, tenants).await?;
+    let (CountsQuery(tenants), read) =
+        read(&app, &caller, &query, CountsParams::ALL, tenants).await?;
     let erased = if read.value.contains(&0) {
         app.coordinator.learn_erased().await
     } else {

@@ -15,7 +15,7 @@ use crate::api::post::{Accepted, Post, Posted};
 use crate::app::App;
 use crate::error::Problem;
 use crate::request::grant::Grant;
-use crate::request::post_query::{FieldParams, TimeParams};
+use crate::request::known::EventsParams;
 use crate::response::Whole;
 
 /// The route of posts of events.
@@ -37,17 +37,7 @@ pub(crate) const EVENTS_ROUTE: &str = "/events";
     post,
     path = EVENTS_ROUTE,
     tag = "items",
-    params(
-        HeldParam,
-        FieldParams,
-        TimeParams,
-        (
-            "partial" = Option<bool>,
-            Query,
-            description = "If `true`, the valid events of the body are accepted, and `errors` in \
-                the response lists all others, as for `POST /items`.",
-        ),
-    ),
+    params(HeldParam, EventsParams),
     request_body(
         description = "One event, an array of events or, in NDJSON, one event per line; or \
             CloudEvents.",

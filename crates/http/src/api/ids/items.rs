@@ -11,17 +11,15 @@ use serde::Serialize;
 use utoipa::{IntoResponses, ToSchema};
 
 use super::counts;
-use crate::api::openapi_types::{
-    HeldParam, IdParam, KeyProblems, ReadParams, ReadProblems, TenantParam,
-};
+use crate::api::openapi_types::{HeldParam, IdParam, KeyProblems, ReadProblems, TenantParam};
 use crate::api::post::item_schema::{Item, ItemOrItems};
 use crate::api::post::{Accepted, Post, Posted};
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::{PROBLEM_JSON, Problem};
 use crate::request::grant::Grant;
-use crate::request::params::{ITEM_PARAMS, PathParams, QueryParams, item_hash};
-use crate::request::post_query::FieldParams;
+use crate::request::known::{ItemsParams, ReadParams};
+use crate::request::params::{PathParams, QueryParams, item_hash};
 use crate::response::{Whole, json};
 use headcount_rpc::ContainsQuery;
 
@@ -112,17 +110,7 @@ pub(crate) struct ItemAnswer {
     post,
     path = ITEMS_ROUTE,
     tag = "items",
-    params(
-        HeldParam,
-        FieldParams,
-        (
-            "partial" = Option<bool>,
-            Query,
-            description = "If `true`, the valid items of the body are accepted, and `errors` in \
-                the response lists all other items. A line of NDJSON that is not JSON is one of \
-                those. A JSON document with a syntax error is rejected as a whole.",
-        ),
-    ),
+    params(HeldParam, ItemsParams),
     request_body(
         description = "One item, an array of items or, in NDJSON, one item per line without \
             brackets and commas.",
@@ -179,7 +167,7 @@ pub(crate) async fn get_item(
         let hash = item_hash(&id)?;
         Ok(ContainsQuery { tenant, hash })
     };
-    let (_, read) = counts::read(&app, &caller, &query, ITEM_PARAMS, item).await?;
+    let (_, read) = counts::read(&app, &caller, &query, ReadParams::ALL, item).await?;
     let erased = !read.value && app.is_erased(&name).await;
     Ok(json(&ItemAnswer {
         tenant: name,

@@ -10,53 +10,31 @@ use std::time::{Duration, Instant};
 use axum::extract::State;
 use serde::Serialize;
 use tokio::sync::{Semaphore, SemaphorePermit};
-use utoipa::{IntoParams, ToSchema};
+use utoipa::ToSchema;
 
 use super::counts::{TenantCount, read_with, row};
-use crate::api::openapi_types::{KeyProblems, ReadParams, ReadProblems};
+use crate::api::openapi_types::{KeyProblems, ReadProblems};
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
 use crate::request::grant::Grant;
-use crate::request::params::{QueryParams, TENANTS_PARAMS, TIMEOUT_MS_MAX};
+use crate::request::known::{self, TIMEOUT_MS_MAX, TenantsParams};
+use crate::request::params::QueryParams;
 use crate::response::Whole;
 use headcount_coordinator::{Consistency, Read, ReadOptions};
 use headcount_keys::AccessKey;
-use headcount_model::{Partition, TENANT_CHARS_MAX, TenantName, TenantSpan};
+use headcount_model::{Partition, TenantName, TenantSpan};
 use headcount_rpc::{CountsQuery, ListQuery, TenantRange};
 
-/// Maximum number of tenants in a page of `GET /tenants`. A counter scans all tenants of its
-/// memtables for each page, so an export needs large ones.
-const PAGE_MAX: u64 = 10_000;
 /// Maximum number of tenants in a page that needs no permit.
 const SMALL_PAGE_TENANTS: usize = 1_000;
 /// Maximum number of larger pages that a process reads at a time. The memory of a page counts
 /// against the limit of bodies only once it is read.
 const LARGE_PAGES_MAX: usize = 4;
 /// Default number of tenants in a page of `GET /tenants`.
-const PAGE_DEFAULT: u64 = 100;
+const PAGE_DEFAULT: usize = 100;
 
 static LARGE_PAGES: Semaphore = Semaphore::const_new(LARGE_PAGES_MAX);
-
-/// The parameters that select a page of tenants.
-#[derive(IntoParams)]
-#[into_params(parameter_in = Query)]
-#[expect(
-    dead_code,
-    reason = "used only for the OpenAPI description; `range` parses the parameters"
-)]
-pub(super) struct PageParams {
-    /// Lists only tenants with this prefix.
-    #[param(nullable = false, max_length = 256)]
-    prefix: Option<String>,
-    /// Maximum number of tenants in the page; 100 by default. A page may be short even though more
-    /// follow. Only the last page has no `next_cursor`.
-    #[param(nullable = false, minimum = 1, maximum = 10_000)]
-    limit: Option<u64>,
-    /// The `next_cursor` of the previous page.
-    #[param(nullable = false, max_length = 256)]
-    cursor: Option<String>,
-}
 
 /// A page of tenants.
 #[derive(Debug, Serialize, ToSchema)]
@@ -90,7 +68,7 @@ pub(crate) struct TenantsAnswer {
     get,
     path = "/tenants",
     tag = "counts",
-    params(PageParams, ReadParams),
+    params(TenantsParams),
     responses(
         (status = 200, description = "A page of tenants.", body = TenantsAnswer),
         ReadProblems,
@@ -103,7 +81,7 @@ pub(crate) async fn get_tenants(
     grant: Grant,
     query: QueryParams,
 ) -> Result<Whole, Problem> {
-    query.only(TENANTS_PARAMS)?;
+    query.only(TenantsParams::ALL)?;
     let mut range = range(&query)?;
     let _permit = admit(&mut range.limit, &LARGE_PAGES);
     let mut options = query.read_options(app.coordinator.partitioning())?;
@@ -174,13 +152,13 @@ pub(super) async fn page(
 }
 
 pub(super) fn range(query: &QueryParams) -> Result<TenantRange, Problem> {
-    let limit = query.number("limit", 1, PAGE_MAX)?.unwrap_or(PAGE_DEFAULT);
-    let prefix = query.text("prefix", TENANT_CHARS_MAX)?;
-    let after = query.text("cursor", TENANT_CHARS_MAX)?;
+    let limit = query.number(known::TENANTS_LIMIT)?;
+    let prefix = query.text(known::PREFIX)?;
+    let after = query.text(known::TENANTS_CURSOR)?;
     Ok(TenantRange {
         prefix: prefix.unwrap_or_default().to_owned(),
         after: after.map(str::to_owned),
-        limit: limit as usize,
+        limit: limit.unwrap_or(PAGE_DEFAULT),
     })
 }
 

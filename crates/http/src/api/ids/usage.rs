@@ -10,108 +10,24 @@ use std::sync::Arc;
 use axum::extract::State;
 use jiff::tz::TimeZone;
 use serde::Serialize;
-use utoipa::openapi::{ObjectBuilder, RefOr, Schema, Type};
-use utoipa::{IntoParams, PartialSchema, ToSchema};
+use utoipa::ToSchema;
 
 use super::counts::read_with;
-use super::tenants::{self, PageParams};
+use super::tenants;
 use crate::api::clock;
-use crate::api::openapi_types::{KeyProblems, ReadParams, ReadProblems, TenantParam};
+use crate::api::openapi_types::{KeyProblems, ReadProblems, TenantParam};
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
 use crate::request::grant::Grant;
-use crate::request::params::{ALL_USAGE_PARAMS, PathParams, QueryParams, USAGE_PARAMS};
+use crate::request::known::{self, AllUsageParams, UsageParams};
+use crate::request::params::{PathParams, QueryParams};
 use crate::response::Whole;
-use headcount_calendar::{Asked, Resolution, Schedule, Step};
+use headcount_calendar::{Asked, Resolution, Schedule};
 use headcount_coordinator::{Read, ReadOptions};
-use headcount_model::{BUCKETS_MAX, Measure, Partition, Period, Shape, TenantName, Usage};
+use headcount_model::{Measure, Partition, Period, Shape, TenantName, Usage};
 use headcount_rpc::{Scanned, Share, UsageQuery};
 use headcount_runtime::clock::now_ms;
-
-/// The period of a read of usage.
-#[derive(IntoParams)]
-#[into_params(parameter_in = Query)]
-#[expect(
-    dead_code,
-    reason = "used only for the OpenAPI description; `schedule` parses the parameters"
-)]
-pub(crate) struct PeriodParams {
-    /// The beginning: a date in `tz`, or an instant. For events it must be on a quarter-hour; for
-    /// meters it may be any millisecond.
-    #[param(example = "2025-05-01")]
-    from: String,
-    /// The end, exclusive. Defaults to the end of the current quarter-hour.
-    #[param(nullable = false, example = "2025-06-01")]
-    to: Option<String>,
-    /// The length of a bucket. By default, the whole period is one bucket. Bucket k starts at
-    /// `from` plus k steps. `15m` and `hour` are elapsed time, and longer steps follow the calendar
-    /// of `tz`. The last bucket ends at `to`. At most 10,000 buckets are allowed.
-    #[param(inline, nullable = false)]
-    step: Option<StepParam>,
-    /// An IANA time zone. By default, the calendar uses the offset of `from`, or UTC if `from` has
-    /// no offset, and boundaries are returned in UTC.
-    #[param(nullable = false, example = "Europe/Berlin")]
-    tz: Option<String>,
-}
-
-/// The part of a meter's period that is read.
-#[derive(IntoParams)]
-#[into_params(parameter_in = Query)]
-#[expect(dead_code, reason = "used only for the OpenAPI description")]
-pub(crate) struct SinceParam {
-    /// Leaves out the time before this date or instant, which must be earlier than `to`. Steps
-    /// still count from `from`, so the first bucket may be cut short. After a 410, pass
-    /// `expired_before` to read the rest of the period.
-    #[param(nullable = false)]
-    since: Option<String>,
-}
-
-/// The measure of a read of usage.
-#[derive(IntoParams)]
-#[into_params(parameter_in = Query)]
-#[expect(dead_code, reason = "used only for the OpenAPI description")]
-pub(crate) struct MeasureParams {
-    /// What to count; `distinct` by default.
-    #[param(inline, nullable = false)]
-    measure: Option<MeasureParam>,
-    /// A rolling window, in steps. For example, `step=day&window=30` gives monthly active users for
-    /// each day. Each bucket counts the ids in the window that ends with the bucket, even if the
-    /// window starts before `from`. `total` still covers only the period. Requires `step` and
-    /// `measure=distinct`.
-    #[param(nullable = false, minimum = 1, maximum = 10_000)]
-    window: Option<u16>,
-}
-
-/// The schema of [`Step`], whose crate does not depend on utoipa.
-struct StepParam;
-
-impl ToSchema for StepParam {}
-
-impl PartialSchema for StepParam {
-    fn schema() -> RefOr<Schema> {
-        let text = ObjectBuilder::new().schema_type(Type::String);
-        text.enum_values(Some(Step::ALL.map(Step::as_str))).into()
-    }
-}
-
-/// The schema of [`Measure`].
-struct MeasureParam;
-
-impl ToSchema for MeasureParam {}
-
-impl PartialSchema for MeasureParam {
-    fn schema() -> RefOr<Schema> {
-        let all = || Measure::ALL.iter();
-        let meanings =
-            all().map(|measure| format!("`{}`: {}.", measure.as_str(), measure.meaning()));
-        ObjectBuilder::new()
-            .schema_type(Type::String)
-            .enum_values(Some(all().map(|measure| measure.as_str())))
-            .description(Some(Vec::from_iter(meanings).join(" ")))
-            .into()
-    }
-}
 
 /// One time bucket of a period.
 #[derive(Debug, Serialize, ToSchema)]
@@ -217,7 +133,7 @@ pub(crate) struct UsagePage<'a> {
     get,
     path = "/items/{tenant}/usage",
     tag = "counts",
-    params(TenantParam, PeriodParams, MeasureParams, ReadParams),
+    params(TenantParam, UsageParams),
     responses(
         (status = 200, description = "The usage of the tenant.", body = UsageAnswer),
         ReadProblems,
@@ -231,7 +147,7 @@ pub(crate) async fn get_usage(
     PathParams(name): PathParams<String>,
     params: QueryParams,
 ) -> Result<Whole, Problem> {
-    params.only(USAGE_PARAMS)?;
+    params.only(UsageParams::ALL)?;
     let options = params.read_options(app.coordinator.partitioning())?;
     let tenant = grant.tenant(&name)?;
     let question = Question::parse(&params)?;
@@ -264,7 +180,7 @@ pub(crate) async fn get_usage(
     get,
     path = "/usage",
     tag = "counts",
-    params(PeriodParams, MeasureParams, PageParams, ReadParams),
+    params(AllUsageParams),
     responses(
         (status = 200, description = "A page of tenants with their usage.", body = UsagePage),
         ReadProblems,
@@ -277,7 +193,7 @@ pub(crate) async fn get_all_usage(
     grant: Grant,
     params: QueryParams,
 ) -> Result<Whole, Problem> {
-    params.only(ALL_USAGE_PARAMS)?;
+    params.only(AllUsageParams::ALL)?;
     let mut options = params.read_options(app.coordinator.partitioning())?;
     let question = Question::parse(&params)?;
     let (schedule, measure) = (&question.schedule, question.measure);
@@ -315,7 +231,7 @@ pub(crate) fn key_name(grant: &Grant) -> Option<String> {
     grant.key_name().map(str::to_owned)
 }
 
-/// The parsed [`PeriodParams`] and [`MeasureParams`].
+/// The parsed period, `measure` and `window`.
 struct Question {
     schedule: Schedule,
     measure: Measure,
@@ -326,7 +242,7 @@ struct Question {
 
 impl Question {
     fn parse(params: &QueryParams) -> Result<Self, Problem> {
-        let measure = params.one("measure")?;
+        let measure = params.one(known::USAGE_MEASURE)?;
         let Some(measure) = measure.map_or(Some(Measure::default()), Measure::named) else {
             let names =
                 Vec::from_iter(Measure::ALL.iter().map(|measure| measure.as_str())).join(" or ");
@@ -334,10 +250,11 @@ impl Question {
                 "measure must be {names}."
             )));
         };
-        let window = params.one("window")?.map(str::parse).transpose();
+        let window = params.one(known::WINDOW)?.map(str::parse).transpose();
         let window = window.map_err(|_| {
             Problem::invalid_parameter(format!(
-                "window must be a number of steps from 1 to {BUCKETS_MAX}, like step=day&window=30."
+                "window must be a number of steps from 1 to {}, like step=day&window=30.",
+                known::WINDOW.max
             ))
         })?;
         if window.is_some() && measure != Measure::Distinct {
@@ -366,7 +283,7 @@ impl Question {
     }
 }
 
-/// Parses the parameters of [`PeriodParams`] for events.
+/// Parses the period of a read of events.
 pub(super) fn schedule(params: &QueryParams) -> Result<Schedule, Problem> {
     schedule_at(Resolution::Quarter, params)
 }
@@ -377,7 +294,8 @@ pub(crate) fn schedule_at(
     params: &QueryParams,
 ) -> Result<Schedule, Problem> {
     let missing = || Problem::invalid_parameter("from is missing: add one like from=2025-05-01.");
-    schedule_from(params.one("from")?.ok_or_else(missing)?, resolution, params)
+    let from = params.one(known::FROM)?.ok_or_else(missing)?;
+    schedule_from(from, resolution, params)
 }
 
 /// Like [`schedule_at`], with an explicit `from`.
@@ -388,10 +306,10 @@ pub(crate) fn schedule_from(
 ) -> Result<Schedule, Problem> {
     let invalid = |error: &dyn std::error::Error| Problem::invalid_parameter(format!("{error}."));
     let (zone, utc) = (params.zone()?, TimeZone::UTC);
-    let step = params.one("step")?.map(str::parse).transpose();
+    let step = params.one(known::STEP)?.map(str::parse).transpose();
     let asked = Asked {
         from,
-        to: params.one("to")?,
+        to: params.one(known::TO)?,
         step: step.map_err(|error| invalid(&error))?,
         zone: zone.as_ref().unwrap_or(&utc),
     };
@@ -403,7 +321,7 @@ pub(crate) fn schedule_from(
         Some(_) => Schedule::new_at(resolution, asked, now),
         None => Schedule::following_from_at(resolution, asked, now),
     };
-    let schedule = match params.one("since")? {
+    let schedule = match params.one(known::SINCE)? {
         Some(since) => schedule.and_then(|whole| whole.since(since)),
         None => schedule,
     };

@@ -16,8 +16,8 @@ use crate::app::App;
 use crate::error::{PROBLEM_JSON, Problem};
 use crate::request::grant::Grant;
 use crate::request::held_tokens::HeldTokens;
+use crate::request::known::VoidsParams;
 use crate::request::params::{PathParams, QueryParams, item_hash};
-use crate::request::post_query::FieldParams;
 use crate::response::{Whole, json};
 use headcount_model::{GroupName, TenantItems};
 use headcount_parse::{ERASED, ItemError, ParseError};
@@ -30,16 +30,7 @@ use headcount_parse::{ERASED, ItemError, ParseError};
     post,
     path = "/voids",
     tag = "taking back",
-    params(
-        HeldParam,
-        FieldParams,
-        (
-            "partial" = Option<bool>,
-            Query,
-            description = "If `true`, the valid items of the body are voided, and `errors` in the \
-                response lists all others, as for `POST /items`.",
-        ),
-    ),
+    params(HeldParam, VoidsParams),
     request_body(
         description = "One item, an array of items or, in NDJSON, one item per line without \
             brackets and commas.",

@@ -6,50 +6,23 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use serde::Serialize;
-use utoipa::{IntoParams, ToSchema};
+use utoipa::ToSchema;
 
 use super::fold::Total;
 use super::meter_reads::MeterReads;
 use super::meters::{Measured, MeterFrame, MeterGroup, MeterParam, Writer};
 use crate::api::ids::tenants::spans;
-use crate::api::ids::usage::{PeriodParams, SinceParam, schedule_at};
-use crate::api::openapi_types::{ExpiredPeriod, KeyProblems, ReadParams, ReadProblems};
+use crate::api::ids::usage::schedule_at;
+use crate::api::openapi_types::{ExpiredPeriod, KeyProblems, ReadProblems};
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
 use crate::request::grant::Grant;
-use crate::request::meter_query::{self, Ranked, TopParam, page_of};
-use crate::request::params::{METER_TOTAL_PARAMS, PathParams, QueryParams};
+use crate::request::known::{self, TotalParams};
+use crate::request::meter_query::{self, Ranked, page_of};
+use crate::request::params::{PathParams, QueryParams};
 use crate::response::Whole;
 use headcount_calendar::Resolution;
-use headcount_model::TENANT_CHARS_MAX;
-
-/// What a total selects.
-#[derive(IntoParams)]
-#[into_params(parameter_in = Query)]
-#[expect(dead_code, reason = "used only for the OpenAPI description")]
-struct TotalParams {
-    /// Adds up only the tenants with this prefix.
-    #[param(nullable = false, max_length = 256)]
-    prefix: Option<String>,
-    /// Whether to add up the amounts or to count the readings; `sum` by default.
-    #[param(inline, nullable = false)]
-    measure: Option<TotalMeasure>,
-    /// Up to 8 dimensions, with commas between them. The answer has a group for each combination.
-    #[param(nullable = false, example = "model")]
-    by: Option<String>,
-    /// Selects readings by `name:value`, as for a tenant's meter.
-    #[param(rename = "where", nullable = false, max_items = 256)]
-    filter: Option<Vec<String>>,
-}
-
-#[derive(ToSchema)]
-#[schema(rename_all = "lowercase")]
-#[expect(dead_code, reason = "used only for the OpenAPI description")]
-enum TotalMeasure {
-    Sum,
-    Count,
-}
 
 /// A meter of all selected tenants together. `total` and `buckets` cover all groups.
 #[derive(Debug, Serialize, ToSchema)]
@@ -74,9 +47,7 @@ pub(crate) struct MeterTotal<'a> {
     get,
     path = "/meters/{meter}/total",
     tag = "meters",
-    params(
-        MeterParam, PeriodParams, TotalParams, TopParam, ReadParams, SinceParam,
-    ),
+    params(MeterParam, TotalParams),
     responses(
         (status = 200, description = "The total of the tenants.", body = MeterTotal),
         ReadProblems,
@@ -92,15 +63,16 @@ pub(crate) async fn get_meter_total(
     params: QueryParams,
 ) -> Result<Whole, Problem> {
     // First, so that `measure=distinct&of=user` is not reported as an unknown parameter.
-    if !matches!(params.one("measure")?, None | Some("sum" | "count")) {
+    let measure = params.one(known::TOTAL_MEASURE)?;
+    if !matches!(measure, None | Some("sum" | "count")) {
         return Err(Problem::invalid_parameter(
             "The measure of a total must be sum or count. Read other measures for each tenant.",
         ));
     }
-    params.only(METER_TOTAL_PARAMS)?;
+    params.only(TotalParams::ALL)?;
     let options = params.read_options(app.coordinator.partitioning())?;
     let schedule = schedule_at(Resolution::Millisecond, &params)?;
-    let prefix = params.text("prefix", TENANT_CHARS_MAX)?.unwrap_or_default();
+    let prefix = params.text(known::TOTAL_PREFIX)?.unwrap_or_default();
     let asked = page_of(spans(&grant, prefix), &meter, &schedule, &params)?;
     let top = meter_query::top(&params, &asked, Ranked::Groups)?;
     let reads = MeterReads {

@@ -15,25 +15,21 @@ use super::fold::{TopGroups, TopTenants};
 use super::meter_reads::{MeterReads, ReservedRead};
 use super::rows::{TenantRows, with_rows};
 use crate::api::ids::tenants::spans;
-use crate::api::ids::usage::{PeriodParams, SinceParam, schedule_at};
-use crate::api::openapi_types::{
-    ExpiredPeriod, KeyProblems, ReadParams, ReadProblems, TenantParam,
-};
+use crate::api::ids::usage::schedule_at;
+use crate::api::openapi_types::{ExpiredPeriod, KeyProblems, ReadProblems, TenantParam};
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
 use crate::request::grant::Grant;
-use crate::request::meter_query::{self, Ranked, SelectionParams, TENANTS_MAX, TopParam, page_of};
-use crate::request::params::{
-    ALL_METER_PARAMS, ALL_METERS_PARAMS, COUNT_PARAMS, METER_PARAMS, PathParams, QueryParams,
-};
+use crate::request::known::{self, AllMetersParams, MeterReadParams, ReadParams, RunParams};
+use crate::request::meter_query::{self, Ranked, TENANTS_MAX, page_of};
+use crate::request::params::{PathParams, QueryParams};
 use crate::request::text_schemas::NameText;
 use crate::response::Whole;
 use headcount_calendar::{Resolution, Schedule};
 use headcount_coordinator::{Read, ReadOptions};
 use headcount_model::{
-    Cell, Decimal, MeterPageQuery, MeterQuestion, PageEnd, Partition, TENANT_CHARS_MAX,
-    TenantCells, TenantSpan,
+    Cell, Decimal, MeterPageQuery, MeterQuestion, PageEnd, Partition, TenantCells, TenantSpan,
 };
 
 /// How long an invoice run looks for a tenant that has reached `at_least`, before it answers with
@@ -48,19 +44,6 @@ pub(super) struct MeterParam {
     /// The meter: a name in the `values` of readings, percent-encoded.
     #[param(inline, example = "cost")]
     meter: NameText,
-}
-
-/// The parameters that select the tenants of an invoice run.
-#[derive(IntoParams)]
-#[into_params(parameter_in = Query)]
-#[expect(dead_code, reason = "used only for the OpenAPI description")]
-struct RunParams {
-    /// Lists only tenants with this prefix.
-    #[param(nullable = false, max_length = 256)]
-    prefix: Option<String>,
-    /// Lists only tenants whose total has reached this number.
-    #[param(nullable = false, example = "1000")]
-    at_least: Option<String>,
 }
 
 /// One time bucket of a period.
@@ -295,9 +278,7 @@ impl<'a> Writer<'a> {
     get,
     path = "/items/{tenant}/meters/{meter}",
     tag = "meters",
-    params(
-        TenantParam, MeterParam, PeriodParams, SelectionParams, ReadParams, TopParam, SinceParam,
-    ),
+    params(TenantParam, MeterParam, MeterReadParams),
     responses(
         (status = 200, description = "The meter of the tenant.", body = MeterResponse),
         ReadProblems,
@@ -312,7 +293,7 @@ pub(crate) async fn get_meter(
     PathParams((name, meter)): PathParams<(String, String)>,
     params: QueryParams,
 ) -> Result<Whole, Problem> {
-    params.only(METER_PARAMS)?;
+    params.only(MeterReadParams::ALL)?;
     let options = params.read_options(app.coordinator.partitioning())?;
     let (tenant, schedule) = (
         grant.tenant(&name)?,
@@ -361,9 +342,7 @@ pub(crate) async fn get_meter(
     get,
     path = "/meters/{meter}",
     tag = "meters",
-    params(
-        MeterParam, PeriodParams, SelectionParams, RunParams, ReadParams, TopParam, SinceParam,
-    ),
+    params(MeterParam, RunParams),
     responses(
         (status = 200, description = "A page of tenants with their meter.", body = MeterRun),
         ReadProblems,
@@ -378,16 +357,13 @@ pub(crate) async fn get_meter_run(
     PathParams(meter): PathParams<String>,
     params: QueryParams,
 ) -> Result<Whole, Problem> {
-    params.only(ALL_METER_PARAMS)?;
+    params.only(RunParams::ALL)?;
     let options = params.read_options(app.coordinator.partitioning())?;
     let (schedule, least) = (
         schedule_at(Resolution::Millisecond, &params)?,
         meter_query::at_least(&params)?,
     );
-    let spans = spans(
-        &grant,
-        params.text("prefix", TENANT_CHARS_MAX)?.unwrap_or_default(),
-    );
+    let spans = spans(&grant, params.text(known::PREFIX)?.unwrap_or_default());
     let asked = page_of(spans, &meter, &schedule, &params)?;
     let reads = MeterReads {
         app: &app,
@@ -466,7 +442,7 @@ pub(crate) async fn get_meters(
     PathParams(name): PathParams<String>,
     params: QueryParams,
 ) -> Result<Whole, Problem> {
-    params.only(COUNT_PARAMS)?;
+    params.only(ReadParams::ALL)?;
     let options = params.read_options(app.coordinator.partitioning())?;
     let question = MeterQuestion::Names(grant.tenant(&name)?);
     let reads = MeterReads {
@@ -492,15 +468,7 @@ pub(crate) async fn get_meters(
     get,
     path = "/meters",
     tag = "meters",
-    params(
-        (
-            "prefix" = Option<String>,
-            Query,
-            max_length = 256,
-            description = "Only the meters of tenants with this prefix.",
-        ),
-        ReadParams,
-    ),
+    params(AllMetersParams),
     responses(
         (status = 200, description = "The meters of the tenants.", body = AllMetersAnswer),
         ReadProblems,
@@ -513,9 +481,9 @@ pub(crate) async fn get_all_meters(
     grant: Grant,
     params: QueryParams,
 ) -> Result<Whole, Problem> {
-    params.only(ALL_METERS_PARAMS)?;
+    params.only(AllMetersParams::ALL)?;
     let options = params.read_options(app.coordinator.partitioning())?;
-    let prefix = params.text("prefix", TENANT_CHARS_MAX)?.unwrap_or_default();
+    let prefix = params.text(known::METERS_PREFIX)?.unwrap_or_default();
     let reads = MeterReads {
         app: &app,
         caller: &caller,

@@ -9,77 +9,29 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use serde::{Serialize, Serializer};
-use utoipa::{IntoParams, ToSchema};
+use utoipa::ToSchema;
 
 use super::meter_reads::{MeterReads, ReservedRead};
 use super::rows::{with_rows, write_entry};
 use crate::api::ids::usage::schedule_from;
-use crate::api::openapi_types::{
-    ExpiredPeriod, KeyProblems, ReadParams, ReadProblems, TenantParam,
-};
+use crate::api::openapi_types::{ExpiredPeriod, KeyProblems, ReadProblems, TenantParam};
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::{Problem, utc_or_null};
 use crate::request::grant::Grant;
+use crate::request::known::{self, ListParams};
 use crate::request::meter_query;
-use crate::request::params::{LIST_PARAMS, PathParams, QueryParams};
-use crate::request::text_schemas::NameText;
+use crate::request::params::{PathParams, QueryParams};
 use crate::response::Whole;
 use headcount_calendar::{Resolution, UtcTime};
 use headcount_model::{
-    ENTRIES_BYTES_MAX, ENTRIES_MAX, EntryKey, Horizon, ListOf, Order, Partition, Quarter,
-    TenantName,
+    ENTRIES_BYTES_MAX, EntryKey, Horizon, ListOf, Order, Partition, Quarter, TenantName,
 };
 
 /// The default number of entries per page.
 const LIMIT_DEFAULT: usize = 1_000;
-/// Maximum number of `meter` parameters.
-const METERS_MAX: usize = 256;
 /// A date that precedes every reading, in every time zone.
 pub(crate) const BEGINNING: &str = "1969-01-01";
-
-/// What a list selects.
-#[derive(IntoParams)]
-#[into_params(parameter_in = Query)]
-#[expect(dead_code, reason = "used only for the OpenAPI description")]
-pub(crate) struct ListParams {
-    /// The beginning: a date in `tz`, or an instant. Without it, the list begins at the horizon, or
-    /// at the earliest reading if nothing has expired.
-    #[param(nullable = false, example = "2025-05-01")]
-    from: Option<String>,
-    /// The end, exclusive. With `from`, the default is the end of the current quarter-hour, as for
-    /// a meter. Without `from` and `to`, all readings are listed.
-    #[param(nullable = false, example = "2025-06-01")]
-    to: Option<String>,
-    /// The IANA time zone of `from` and `to`. The times of entries are in UTC.
-    #[param(nullable = false, example = "Europe/Berlin")]
-    tz: Option<String>,
-    /// Lists only readings with a value in this meter, and omits their other values. Repeat the
-    /// parameter to select several meters.
-    #[param(inline, nullable = false, max_items = 256)]
-    meter: Option<Vec<NameText>>,
-    /// A `name:value` filter on a dimension, as for a meter.
-    #[param(rename = "where", nullable = false, max_items = 256)]
-    filter: Option<Vec<String>>,
-    /// `asc` (default) gives the oldest first, `desc` the newest.
-    #[param(inline, nullable = false)]
-    order: Option<OrderParam>,
-    /// Maximum number of entries in the page; 1,000 by default. A page may be short or empty even
-    /// though more follow. Only the last page has no `next_cursor`.
-    #[param(nullable = false, minimum = 1, maximum = 10_000)]
-    limit: Option<u64>,
-    /// The `next_cursor` of the previous page.
-    #[param(nullable = false)]
-    cursor: Option<String>,
-}
-
-#[derive(ToSchema)]
-#[schema(rename_all = "lowercase")]
-#[expect(dead_code, reason = "used only for the OpenAPI description")]
-enum OrderParam {
-    Asc,
-    Desc,
-}
 
 pub(super) fn rfc_3339<S: Serializer>(time: &UtcTime, to: S) -> Result<S::Ok, S::Error> {
     to.collect_str(time)
@@ -144,7 +96,7 @@ pub(crate) struct ReadingsAnswer<'a> {
 
 /// Returns the period in Unix milliseconds, with an optional warning.
 fn period(params: &QueryParams) -> Result<(Range<u64>, Option<&'static str>), Problem> {
-    let (from, to) = (params.one("from")?, params.one("to")?);
+    let (from, to) = (params.one(known::LIST_FROM)?, params.one(known::LIST_TO)?);
     if from.or(to).is_none() {
         return params.zone().map(|_| (0..Quarter::LAST.start_ms(), None));
     }
@@ -158,26 +110,28 @@ fn list_of(
     times_ms: Range<u64>,
     params: &QueryParams,
 ) -> Result<ListOf, Problem> {
-    let order = match params.one("order")? {
+    let order = match params.one(known::ORDER)? {
         None | Some("asc") => Order::Asc,
         Some("desc") => Order::Desc,
         Some(_) => return Err(Problem::invalid_parameter("order must be asc or desc.")),
     };
-    if params.all("meter").count() > METERS_MAX {
-        let detail = format!("meter may be given {METERS_MAX} times.");
+    let max = known::METERS.max;
+    if params.all(known::METERS).count() > max {
+        let detail = format!("meter may be given {max} times.");
         return Err(Problem::invalid_parameter(detail));
     }
     let meter = |meter| meter_query::name("A meter", meter).map(str::to_owned);
     let after = |cursor| EntryKey::of_cursor(cursor, order).ok_or_else(meter_query::wrong_cursor);
-    let limit = params.number("limit", 1, ENTRIES_MAX as u64)?;
+    let limit = params.number(known::LIST_LIMIT)?;
+    let meters = params.all(known::METERS);
     Ok(ListOf {
         tenant,
         times_ms,
-        meters: params.all("meter").map(meter).collect::<Result<_, _>>()?,
+        meters: meters.map(meter).collect::<Result<_, _>>()?,
         filter: meter_query::filter(params)?,
         order,
-        after: params.one("cursor")?.map(after).transpose()?,
-        limit: limit.map_or(LIMIT_DEFAULT, |limit| limit as usize),
+        after: params.one(known::CURSOR)?.map(after).transpose()?,
+        limit: limit.unwrap_or(LIMIT_DEFAULT),
         bytes_max: ENTRIES_BYTES_MAX,
     })
 }
@@ -191,7 +145,7 @@ fn list_of(
     get,
     path = "/items/{tenant}/readings",
     tag = "meters",
-    params(TenantParam, ListParams, ReadParams),
+    params(TenantParam, ListParams),
     responses(
         (status = 200, description = "A page of the tenant's readings.", body = ReadingsAnswer),
         ReadProblems,
@@ -206,7 +160,7 @@ pub(crate) async fn get_readings(
     PathParams(name): PathParams<String>,
     params: QueryParams,
 ) -> Result<Whole, Problem> {
-    params.only(LIST_PARAMS)?;
+    params.only(ListParams::ALL)?;
     let options = params.read_options(app.coordinator.partitioning())?;
     let (tenant, (times_ms, warning)) = (grant.tenant(&name)?, period(&params)?);
     let mut asked = list_of(tenant, times_ms, &params)?;
@@ -215,7 +169,7 @@ pub(crate) async fn get_readings(
         caller: &caller,
         grant: &grant,
     };
-    let (held, expired_before) = if params.one("from")?.is_some() {
+    let (held, expired_before) = if params.one(known::LIST_FROM)?.is_some() {
         (reads.list(&asked, options).await?, Horizon::NONE)
     } else {
         let held = reads.list_from_horizon(&mut asked, options).await?;

@@ -7,38 +7,22 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use serde::Serialize;
-use utoipa::{IntoParams, ToSchema};
+use utoipa::ToSchema;
 
 use super::meter_reads::MeterReads;
 use super::reading_list::rfc_3339;
 use crate::api::openapi_types::{
-    IdParam, KeyProblems, LongQueryProblems, ReadParams, ReadProblems, TenantParam,
+    IdParam, KeyProblems, LongQueryProblems, ReadProblems, TenantParam,
 };
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
 use crate::request::grant::Grant;
-use crate::request::params::{BY_ID_PARAMS, ITEM_PARAMS, PathParams, QueryParams, item_hash};
-use crate::request::text_schemas::{IdText, TenantText};
+use crate::request::known::{ByIdParams, IDS, Param, ReadParams, TENANT};
+use crate::request::params::{PathParams, QueryParams, item_hash};
 use crate::response::Whole;
 use headcount_calendar::UtcTime;
 use headcount_model::{Decimal, ExpiredRevisions, MeterQuestion, Versions};
-
-/// Maximum number of ids in one request.
-const IDS_MAX: usize = 256;
-
-/// The ids to look up.
-#[derive(IntoParams)]
-#[into_params(parameter_in = Query)]
-#[expect(dead_code, reason = "used only for the OpenAPI description")]
-struct ByIdParams {
-    /// The tenant.
-    #[param(inline, example = "asd")]
-    tenant: TenantText,
-    /// An id. Repeat it for up to 256 ids.
-    #[param(inline, min_items = 1, max_items = 256, example = json!(["5"]))]
-    id: Vec<IdText>,
-}
 
 /// The version of a reading that counts in one meter.
 #[derive(Debug, Serialize, ToSchema)]
@@ -123,7 +107,7 @@ pub(crate) async fn get_reading(
     PathParams((name, id)): PathParams<(String, String)>,
     params: QueryParams,
 ) -> Result<Whole, Problem> {
-    params.only(ITEM_PARAMS)?;
+    params.only(ReadParams::ALL)?;
     let options = params.read_options(app.coordinator.partitioning())?;
     let (tenant, hash) = (grant.tenant(&name)?, item_hash(&id)?);
     let question = MeterQuestion::Versions(tenant, hash);
@@ -151,7 +135,7 @@ pub(crate) async fn get_reading(
     get,
     path = "/readings/by-id",
     tag = "meters",
-    params(ByIdParams, ReadParams),
+    params(ByIdParams),
     responses(
         (status = 200, description = "The values of each id.", body = ReadingsByIdAnswer),
         LongQueryProblems,
@@ -165,18 +149,19 @@ pub(crate) async fn get_readings_by_id(
     grant: Grant,
     mut params: QueryParams,
 ) -> Result<Whole, Problem> {
-    params.only(BY_ID_PARAMS)?;
+    params.only(ByIdParams::ALL)?;
     let (name, options) = (
-        params.take("tenant")?,
+        params.take(TENANT)?,
         params.read_options(app.coordinator.partitioning())?,
     );
     let hashes = params
-        .all("id")
+        .all(IDS)
         .map(item_hash)
         .collect::<Result<Vec<_>, _>>()?;
-    if !(1..=IDS_MAX).contains(&hashes.len()) {
+    let Param { min, max, .. } = *IDS;
+    if !(min..=max).contains(&hashes.len()) {
         return Err(Problem::invalid_parameter(format!(
-            "id must be given 1 to {IDS_MAX} times."
+            "id must be given {min} to {max} times."
         )));
     }
     let question = MeterQuestion::ById(grant.tenant(&name)?, hashes.iter().copied().collect());
@@ -188,7 +173,7 @@ pub(crate) async fn get_readings_by_id(
     let read = reads.ask(question, options).await?;
     let (found, unknown) = (&read.value.by_id, Versions::default());
     let erased = found.is_empty() && app.is_erased(&name).await;
-    let readings = params.all("id").zip(&hashes).map(|(id, hash)| {
+    let readings = params.all(IDS).zip(&hashes).map(|(id, hash)| {
         let versions = found.get(hash).map_or(Some(&unknown), Option::as_ref)?;
         Some(ReadingAnswer {
             tenant: &name,

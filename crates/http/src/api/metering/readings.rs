@@ -19,8 +19,8 @@ use crate::app::App;
 use crate::error::{PROBLEM_JSON, Problem};
 use crate::request::grant::Grant;
 use crate::request::held_tokens::HeldTokens;
+use crate::request::known::{ReadingVoidsParams, ReadingsParams};
 use crate::request::params::{PathParams, QueryParams};
-use crate::request::post_query::{FieldParams, MappingParams, TimeParams};
 use crate::response::Whole;
 use headcount_model::{GroupName, Version};
 
@@ -40,18 +40,7 @@ pub(crate) const READINGS_ROUTE: &str = "/readings";
     post,
     path = READINGS_ROUTE,
     tag = "meters",
-    params(
-        HeldParam,
-        FieldParams,
-        TimeParams,
-        MappingParams,
-        (
-            "partial" = Option<bool>,
-            Query,
-            description = "If `true`, the valid readings of the body are accepted, and `errors` in \
-                the response lists all others, as for `POST /items`.",
-        ),
-    ),
+    params(HeldParam, ReadingsParams),
     request_body(
         description = "One reading, an array of readings or, in NDJSON, one reading per line; or \
             CloudEvents.",
@@ -93,16 +82,7 @@ pub(crate) async fn post_readings(
     post,
     path = "/readings/voids",
     tag = "taking back",
-    params(
-        HeldParam,
-        FieldParams,
-        (
-            "partial" = Option<bool>,
-            Query,
-            description = "If `true`, the valid ids of the body are voided, and `errors` in the \
-                response lists all others, as for `POST /items`.",
-        ),
-    ),
+    params(HeldParam, ReadingVoidsParams),
     request_body(
         description = "One item, an array of items or, in NDJSON, one item per line.",
         content(

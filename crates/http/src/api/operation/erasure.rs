@@ -9,14 +9,15 @@ use std::sync::Arc;
 use axum::extract::State;
 use serde::Serialize;
 use tokio::sync::Semaphore;
-use utoipa::{IntoParams, IntoResponses, ToSchema};
+use utoipa::{IntoResponses, ToSchema};
 
 use crate::api::openapi_types::{ChangeProblems, HeldParam, KeyProblems, TenantParam};
 use crate::app::App;
 use crate::error::{PROBLEM_JSON, Problem};
 use crate::request::grant::Grant;
 use crate::request::held_tokens::HeldTokens;
-use crate::request::params::{ERASE_PARAMS, PathParams, QueryParams};
+use crate::request::known::{DRY_RUN, EraseParams};
+use crate::request::params::{PathParams, QueryParams};
 use crate::response::{Whole, json};
 use headcount_coordinator::{EraseError, WriteError};
 use headcount_model::Token;
@@ -25,17 +26,6 @@ use headcount_model::Token;
 const REOPENINGS_MAX: usize = 64;
 
 static REOPENINGS: Semaphore = Semaphore::const_new(REOPENINGS_MAX);
-
-/// The options of an erasure.
-#[derive(IntoParams)]
-#[into_params(parameter_in = Query)]
-#[expect(dead_code, reason = "used only for the OpenAPI description")]
-pub(crate) struct EraseParams {
-    /// If `true`, nothing changes: the answer says whether the tenant is erased already, and
-    /// whether its name could be reopened.
-    #[param(nullable = false)]
-    dry_run: Option<bool>,
-}
 
 /// The limit of erased names is reached (`too-many-erased`), or the tenant is being reopened
 /// (`reopening`).
@@ -114,9 +104,9 @@ pub(crate) async fn erase_tenant(
     PathParams(name): PathParams<String>,
     query: QueryParams,
 ) -> Result<Whole, Problem> {
-    query.only(ERASE_PARAMS)?;
+    query.only(EraseParams::ALL)?;
     let tenant = grant.tenant(&name)?;
-    if query.flag("dry_run")? {
+    if query.flag(DRY_RUN)? {
         let erased = app.is_erased(&name).await;
         return Ok(json(&EraseAnswer {
             tenant: name,

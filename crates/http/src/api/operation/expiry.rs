@@ -8,16 +8,17 @@ use std::sync::Arc;
 use axum::extract::State;
 use jiff::tz::TimeZone;
 use serde::Serialize;
-use utoipa::{IntoParams, ToSchema};
+use utoipa::ToSchema;
 
 use crate::api::clock;
-use crate::api::openapi_types::{ChangeProblems, HeldParam, KeyProblems, ReadParams, ReadProblems};
+use crate::api::openapi_types::{ChangeProblems, HeldParam, KeyProblems, ReadProblems};
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::{Problem, utc_or_null};
 use crate::request::grant::Grant;
 use crate::request::held_tokens::HeldTokens;
-use crate::request::params::{COUNT_PARAMS, EXPIRE_PARAMS, QueryParams};
+use crate::request::known::{BEFORE, EXPIRE_DRY_RUN, ExpireParams, ReadParams};
+use crate::request::params::QueryParams;
 use crate::response::{Whole, json};
 use headcount_calendar::{Numbers, TimeError, UtcTime, event_quarter, parse_instant_ms};
 use headcount_coordinator::{PartitionedCoordinator, ReadError, ReadOptions};
@@ -27,24 +28,6 @@ use headcount_runtime::clock::now_ms;
 /// The least age of a horizon. A mistyped year must not expire the readings that arrive now.
 const AGE_DAYS_MIN: u64 = 7;
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
-
-/// The options of an expiry.
-#[derive(IntoParams)]
-#[into_params(parameter_in = Query)]
-#[expect(dead_code, reason = "used only for the OpenAPI description")]
-struct ExpireParams {
-    /// Readings before this time expire: an instant with an offset, or a date in `tz`. The time
-    /// must be from 1980 on, and at least seven days ago.
-    #[param(example = "1980-01-01T00:00:00Z")]
-    before: String,
-    /// The IANA time zone of `before`. There is no default.
-    #[param(nullable = false, example = "Europe/Berlin")]
-    tz: Option<String>,
-    /// If `true`, nothing changes: the request is checked, and the answer has the horizon that
-    /// would result.
-    #[param(nullable = false, example = true)]
-    dry_run: Option<bool>,
-}
 
 /// The response to an expiry, or to its dry run.
 #[derive(Debug, Serialize, ToSchema)]
@@ -174,8 +157,8 @@ pub(crate) async fn post_expire(
     mut query: QueryParams,
 ) -> Result<Whole, Problem> {
     grant.check_unrestricted("an expiry")?;
-    query.only(EXPIRE_PARAMS)?;
-    let (before, is_dry_run) = (query.take("before")?, query.flag("dry_run")?);
+    query.only(ExpireParams::ALL)?;
+    let (before, is_dry_run) = (query.take(BEFORE)?, query.flag(EXPIRE_DRY_RUN)?);
     clock::check()?;
     let asked = parse_horizon(&before, query.zone()?.as_ref(), now_ms())
         .map_err(|why| Problem::invalid_parameter(format!("before {why}. Nothing was changed.")))?;
@@ -214,7 +197,7 @@ pub(crate) async fn get_expire(
     caller: Caller,
     query: QueryParams,
 ) -> Result<Whole, Problem> {
-    query.only(COUNT_PARAMS)?;
+    query.only(ReadParams::ALL)?;
     let coordinator = &app.coordinator;
     let options = query.read_options(coordinator.partitioning())?;
     let horizon = move |options| async move { coordinator.horizon(&options).await };

@@ -11,14 +11,15 @@ use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
-use utoipa::{IntoParams, ToSchema};
+use utoipa::ToSchema;
 
 use super::gauges;
 use crate::api::clock;
 use crate::api::openapi_types::KeyProblems;
 use crate::app::App;
 use crate::error::{PROBLEM_JSON, Problem};
-use crate::request::params::{QueryParams, READY_PARAMS};
+use crate::request::known::{FOR, ReadyParams};
+use crate::request::params::QueryParams;
 use crate::response::{Whole, json};
 use headcount_coordinator::CounterInfo;
 use headcount_model::{NOT_RESTORED, Partition};
@@ -62,39 +63,14 @@ pub(crate) enum Purpose {
 
 impl Purpose {
     pub(crate) fn parse(query: &QueryParams) -> Result<Self, Problem> {
-        query.only(READY_PARAMS)?;
-        match query.one("for")? {
+        query.only(ReadyParams::ALL)?;
+        match query.one(FOR)? {
             None => Ok(Self::Both),
             Some("writes") => Ok(Self::Writes),
             Some("reads") => Ok(Self::Reads),
             Some(_) => Err(Problem::invalid_parameter("for must be writes or reads.")),
         }
     }
-}
-
-/// The parameter of `GET /readyz`.
-#[derive(IntoParams)]
-#[into_params(parameter_in = Query)]
-#[expect(
-    dead_code,
-    reason = "used only for the OpenAPI description; `Purpose` parses the parameter"
-)]
-pub(crate) struct ReadyParams {
-    /// `writes`: whether posts are accepted. `reads`: whether answers can be exact. Both by
-    /// default.
-    #[param(inline, rename = "for", nullable = false)]
-    purpose: Option<PurposeParam>,
-}
-
-#[derive(ToSchema)]
-#[schema(rename_all = "lowercase")]
-#[expect(
-    dead_code,
-    reason = "used only for the OpenAPI description; `Purpose` parses the parameter"
-)]
-enum PurposeParam {
-    Writes,
-    Reads,
 }
 
 /// Returns whether this node can accept items and answer reads.

@@ -7,28 +7,17 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use serde::Serialize;
-use utoipa::{IntoParams, ToSchema};
+use utoipa::ToSchema;
 
 use crate::api::openapi_types::{ChangeProblems, KeyProblems};
 use crate::app::App;
 use crate::error::{PROBLEM_JSON, Problem};
 use crate::request::grant::Grant;
-use crate::request::params::{PURGE_PARAMS, QueryParams};
+use crate::request::known::{PurgeParams, READINGS};
+use crate::request::params::QueryParams;
 use crate::response::{Whole, json};
 use headcount_coordinator::CounterPurge;
 use headcount_model::Partition;
-
-/// The options of a purge.
-#[derive(IntoParams)]
-#[into_params(parameter_in = Query)]
-#[expect(dead_code, reason = "used only for the OpenAPI description")]
-struct PurgeParams {
-    /// If `true`, the purge also removes voided and expired readings, and versions that count in no
-    /// meter. Pass the parameter to `GET /purge` too, so that a counter that restarted during the
-    /// purge is reported.
-    #[param(nullable = false)]
-    readings: Option<bool>,
-}
 
 /// The state of the last purge.
 #[derive(Debug, Serialize, ToSchema)]
@@ -84,8 +73,8 @@ pub(crate) async fn post_purge(
     query: QueryParams,
 ) -> Result<Whole, Problem> {
     grant.check_unrestricted("a purge")?;
-    query.only(PURGE_PARAMS)?;
-    let (readings, coordinator) = (query.flag("readings")?, &app.coordinator);
+    query.only(PurgeParams::ALL)?;
+    let (readings, coordinator) = (query.flag(READINGS)?, &app.coordinator);
     let begun = if readings {
         coordinator.purge_readings().await
     } else {
@@ -120,7 +109,7 @@ pub(crate) async fn get_purge(
 ) -> Result<Whole, Problem> {
     grant.check_unrestricted("a purge")?;
     let (readings, mut counters) = (
-        query.flag("readings")?,
+        query.flag(READINGS)?,
         app.coordinator.purge_progress().await,
     );
     for CounterPurge { progress, .. } in &mut counters {

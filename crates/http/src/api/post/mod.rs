@@ -29,7 +29,7 @@ use crate::connection::audit::Voids;
 use crate::error::{Problem, to_json};
 use crate::request::grant::{Grant, unauthorized};
 use crate::request::held_tokens::HeldTokens;
-use crate::request::params::{EVENTS_PARAMS, POST_PARAMS, READINGS_PARAMS};
+use crate::request::known::{self, Param};
 use crate::request::post_query::PostQuery;
 use crate::response::{Whole, whole};
 use headcount_model::Token;
@@ -154,11 +154,13 @@ pub(crate) enum Posted {
 
 impl Posted {
     /// The query parameters that the route accepts.
-    fn params(self) -> &'static [&'static str] {
+    fn params(self) -> &'static [&'static Param] {
         match self {
-            Self::Items | Self::Voids | Self::ReadingVoids => POST_PARAMS,
-            Self::Events => EVENTS_PARAMS,
-            Self::Readings => READINGS_PARAMS,
+            Self::Items => known::ItemsParams::ALL,
+            Self::Voids => known::VoidsParams::ALL,
+            Self::ReadingVoids => known::ReadingVoidsParams::ALL,
+            Self::Events => known::EventsParams::ALL,
+            Self::Readings => known::ReadingsParams::ALL,
         }
     }
 

@@ -14,6 +14,7 @@ use crate::app::App;
 use crate::body::memory_budget::SMALL_BYTES;
 use crate::error::Problem;
 use crate::request::grant::Grant;
+use crate::request::known::{TZ, WHERE};
 use crate::request::meter_query;
 use crate::request::params::QueryParams;
 use headcount_calendar::{Asked, Resolution, Schedule};
@@ -124,12 +125,8 @@ fn scope_of(limit: LimitFields<'_>) -> Result<Scope, Problem> {
     };
     let from = limit.from.map_or(BEGINNING.into(), text);
     let to = limit.to.map_or(OPEN_END.into(), text);
-    let filters = limit
-        .filter
-        .into_iter()
-        .flatten()
-        .map(|text| ("where", text));
-    let params: QueryParams = filters.chain(limit.tz.map(|tz| ("tz", tz))).collect();
+    let filters = limit.filter.into_iter().flatten().map(|text| (WHERE, text));
+    let params: QueryParams = filters.chain(limit.tz.map(|tz| (TZ, tz))).collect();
     let bounds = bounds_ms(&from, &to, params.zone()?.as_ref())?;
     let filter = meter_query::filter(&params)?;
     Ok(Scope::new(limit.meter, measure, bounds, filter))

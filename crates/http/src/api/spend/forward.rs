@@ -10,17 +10,21 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::{HeaderMap, Method};
 use axum::response::Response;
+use utoipa::PartialSchema;
 
 use super::problems::{erased, expired, undecided};
 use crate::app::{App, KeyBackend};
 use crate::body::message::{message, receive};
 use crate::error::Problem;
 use crate::request::grant::Grant;
+use crate::request::known::Param;
 use crate::request::params::QueryParams;
 use crate::route_table::RouteTable;
 use headcount_coordinator::spend::{Decided, Forwarded, Holder, SpendError};
 use headcount_rpc::ForwardError;
 use headcount_rpc::messages::{ForwardedSpend, SPEND_PATH, SpendAnswer};
+
+const KEEPS_ID: &Param = &Param::new(ForwardedSpend::KEEPS_ID_PARAM, bool::schema);
 
 /// Adds the route for forwarded spends, if the node is part of a cluster.
 pub(crate) fn routes(table: RouteTable<Arc<App>>, app: &App) -> RouteTable<Arc<App>> {
@@ -37,8 +41,8 @@ async fn decide(
     body: Body,
 ) -> Result<Response, Problem> {
     let mut spend: ForwardedSpend = receive(&app.bodies, &headers, body).await?;
-    spend.keeps_id = match query.one(ForwardedSpend::KEEPS_ID_PARAM)? {
-        Some(_) => query.flag(ForwardedSpend::KEEPS_ID_PARAM)?,
+    spend.keeps_id = match query.one(KEEPS_ID)? {
+        Some(_) => query.flag(KEEPS_ID)?,
         // The sender runs release 0.7.
         None => app.keeps_reading_ids,
     };
