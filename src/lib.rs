@@ -6,7 +6,6 @@
 pub mod cli;
 pub mod config;
 pub mod node;
-mod plural;
 mod program;
 pub mod telemetry;
 

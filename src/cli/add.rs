@@ -14,9 +14,9 @@ use super::print::{print, print_json};
 use super::retry::{Retry, RetryArgs, remedy, warn};
 use super::target::Target;
 use super::{KeyArgs, UrlArgs};
-use crate::plural::{counted_as, counted_plainly};
 use headcount_calendar::{Numbers, TimeError, event_quarter, parse_instant};
 use headcount_client::{ClientError, PublicClient};
+use headcount_model::plural::{counted, counted_as};
 use headcount_model::{Decimal, NameError, TenantName, check_item_id};
 
 /// Maximum number of ids in a request. With the longest names it fits the default limit of a body.
@@ -132,7 +132,7 @@ fn amount_warning(ids: &[String]) -> Option<String> {
     Some(format!(
         "{amount:?} is an id here, not an amount, so this counts {}. Send amounts with `headcount \
          load --readings` or `headcount spend`; `headcount void` takes an id back",
-        counted_plainly(ids.len(), "id")
+        counted(ids.len(), "id")
     ))
 }
 
@@ -221,7 +221,7 @@ pub(super) async fn post(
                 let why = format!(
                     "it accepted {} of {}",
                     posted.accepted,
-                    counted_plainly(sent, "item")
+                    counted(sent, "item")
                 );
                 (ClientError::Unexpected(why), true)
             }

@@ -13,9 +13,9 @@ use super::print::{print, print_error, print_json};
 use super::{BackupArgs, RestoreArgs};
 pub(super) use crate::node::date;
 use crate::node::{self, BackupSummary, Copied, CopyError};
-use crate::plural::counted_plainly;
 use headcount_calendar::UtcTime;
 use headcount_model::Horizon;
+use headcount_model::plural::counted;
 
 /// The path argument that selects standard input or standard output.
 const STREAM: &str = "-";
@@ -177,17 +177,17 @@ fn content(copied: &Copied) -> String {
     let total = copied.total();
     let held = items_and_readings(total.items, total.reading_ids);
     match &*copied.stores {
-        [only] => format!("{held} of {}", counted_plainly(only.tenants, "tenant")),
+        [only] => format!("{held} of {}", counted(only.tenants, "tenant")),
         all => format!("{held} in {} partitions", all.len()),
     }
 }
 
 /// Such as `5 items and 7 readings`. Readings are left out if there are none.
 pub(super) fn items_and_readings(items: u64, readings: u64) -> String {
-    let items = counted_plainly(items, "item");
+    let items = counted(items, "item");
     match readings {
         0 => items,
-        _ => format!("{items} and {}", counted_plainly(readings, "reading")),
+        _ => format!("{items} and {}", counted(readings, "reading")),
     }
 }
 
@@ -203,7 +203,7 @@ pub(super) fn horizon_line(horizon: Horizon) -> String {
 pub(super) fn and_readings(ids: u64) -> String {
     match ids {
         0 => String::new(),
-        _ => format!(", and {}", counted_plainly(ids, "reading")),
+        _ => format!(", and {}", counted(ids, "reading")),
     }
 }
 

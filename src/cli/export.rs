@@ -15,8 +15,8 @@ use super::meter_hint::MeterHint;
 use super::print::print;
 use super::retry::{Retry, RetryArgs, remedy, warn};
 use super::{KeyArgs, UrlArgs};
-use crate::plural::counted_plainly;
 use headcount_client::{ClientError, PublicClient, TenantsPage, TenantsRequest};
+use headcount_model::plural::counted;
 
 /// Tenants in a page; the limit of the API. A counter scans all its recent tenants for each page,
 /// however small.
@@ -106,7 +106,7 @@ pub enum ListError {
     /// A page failed after this number of tenants.
     #[error(
         "the list is incomplete after {listed}: {1}{remedy}",
-        listed = counted_plainly(.0, "tenant"),
+        listed = counted(.0, "tenant"),
         remedy = remedy(.1)
     )]
     Incomplete(u64, ClientError),
@@ -245,7 +245,7 @@ pub(super) fn progress_bar(noun: &'static str) -> ProgressBar {
     let style = ProgressStyle::with_template("{spinner} {listed}, {msg}{elapsed}");
     let style = style.unwrap_or_else(|_| ProgressStyle::default_spinner());
     let listed = move |state: &ProgressState, text: &mut dyn std::fmt::Write| {
-        let _ = text.write_str(&counted_plainly(HumanCount(state.pos()), noun));
+        let _ = text.write_str(&counted(HumanCount(state.pos()), noun));
     };
     ProgressBar::no_length().with_style(style.with_key("listed", listed))
 }

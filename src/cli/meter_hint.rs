@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use headcount_client::{MeterNames, PublicClient, ReadError, UsageRequest};
+use headcount_model::plural::agree;
 
 use super::UrlArgs;
 
@@ -71,7 +72,7 @@ impl<'a> MeterHint<'a> {
     fn text(&self, subject: &str, meters: &[MeterNames], selector: &str) -> Option<String> {
         let first = flag("meter", Some(&meters.first()?.meter));
         let all = names(meters.iter().map(|known| &known.meter));
-        let noun = if meters.len() == 1 { "meter" } else { "meters" };
+        let noun = agree(meters.len(), "meter", "meters");
         Some(format!(
             "{subject} readings, which only `usage --meter` reads (for this month, unless you give \
              --from), in the {noun} {all}. Try: headcount usage{first}{}{selector}",

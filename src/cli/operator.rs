@@ -10,8 +10,8 @@ use thiserror::Error;
 
 use super::{AcceptLossArgs, RemakeQueueArgs, RemoveCounterArgs, SealArgs, SkipPoisonArgs, print};
 use crate::node::{self, NodeError, SealOptions};
-use crate::plural::counted_as;
 use headcount_client::ClientError;
+use headcount_model::plural::counted_as;
 use headcount_model::{CounterName, Epoch};
 use headcount_rpc::messages::{Loss, LossPlan, LossReceipt, LossRequest, NotLost};
 use headcount_rpc_client::LossClient;

@@ -16,10 +16,10 @@ use super::retry::{retried, warn};
 use super::{CountArgs, HealthArgs, Purpose};
 use crate::config::StoreArgs;
 use crate::node::{self, FoundBackup, NodeError, Recount};
-use crate::plural::{counted_as, counted_plainly};
 use headcount_calendar::UtcTime;
 use headcount_client::{ClientError, CountsRequest, HealthCheck, PublicClient, TenantCount};
 use headcount_model::Partitioning;
+use headcount_model::plural::{counted, counted_as};
 
 /// The counts in JSON.
 #[derive(Serialize)]
@@ -173,7 +173,7 @@ fn verify_stores(store: &StoreArgs) -> Result<bool, NodeError> {
             Err(error) => drop(print(&format!("{error}\n"))),
         }
     }
-    let items = counted_plainly(found.iter().map(|part| part.items).sum::<u64>(), "item");
+    let items = counted(found.iter().map(|part| part.items).sum::<u64>(), "item");
     let checksum = found
         .iter()
         .map(|part| part.checksum)
@@ -253,8 +253,8 @@ fn verify_store(
     let _ = writeln!(
         text,
         "{}, {}: {verdict}",
-        counted_plainly(report.tenants, "tenant"),
-        counted_plainly(report.items, "item")
+        counted(report.tenants, "tenant"),
+        counted(report.items, "item")
     );
     text.push_str(&readings_and_deletions(&report));
     Ok((print(&text) && report.is_right()).then_some(report))
@@ -276,15 +276,11 @@ fn orphans(report: &Recount) -> String {
 fn readings_and_deletions(report: &Recount) -> String {
     let mut text = String::new();
     if report.reading_ids > 0 {
-        let _ = writeln!(
-            text,
-            "Readings: {}.",
-            counted_plainly(report.reading_ids, "id")
-        );
+        let _ = writeln!(text, "Readings: {}.", counted(report.reading_ids, "id"));
     }
     if report.voids > 0 || report.marks > 0 {
-        let voids = counted_plainly(report.voids, "voided id");
-        let marks = counted_plainly(report.marks, "erased tenant");
+        let voids = counted(report.voids, "voided id");
+        let marks = counted(report.marks, "erased tenant");
         let _ = writeln!(text, "Not counted: {voids}, {marks}.");
     }
     text + &super::backup::horizon_line(report.horizon)

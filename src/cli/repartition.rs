@@ -8,7 +8,7 @@ use super::RepartitionArgs;
 use super::backup::{horizon_line, start_of};
 use super::print::{print, print_error};
 use crate::node::{self, RepartitionError};
-use crate::plural::counted_plainly;
+use headcount_model::plural::{agree, counted};
 
 /// Makes a data directory with another number of partitions. Returns whether the summary was
 /// written.
@@ -34,11 +34,11 @@ pub fn repartition(args: &RepartitionArgs) -> Result<bool, RepartitionError> {
     if let Some(note) = node::check_dir(&args.store.dir.data_dir)? {
         print_error(&format!("warning: {note}"));
     }
-    let all = if found.items == 1 { "" } else { "all " };
+    let all = agree(found.items, "", "all ");
     Ok(print(&format!(
         "{} has {all}{}{}, checksum {:016x}. Start {}, and do not use {} any more.\n{}",
         args.to.display(),
-        counted_plainly(found.items, "item"),
+        counted(found.items, "item"),
         super::backup::and_readings(found.reading_ids),
         found.checksum,
         start_of(&args.to, args.into.count()),

@@ -10,7 +10,7 @@ use super::backup::{date, horizon_line, items_and_readings, start_of};
 use super::print::print;
 use super::retry::warn;
 use crate::node::{self, FoundBackup, NodeError, Recount, Salvaged};
-use crate::plural::{counted_as, counted_plainly};
+use headcount_model::plural::{agree, counted, counted_as};
 
 const READINGS_LOST: &str = "Readings, their corrections or their voids may be lost: if there \
     were any, post all of them again, which is safe.\n";
@@ -125,7 +125,7 @@ fn summary(
             text,
             "The tenant {:?} has lost {}.",
             tenant.as_str(),
-            counted_plainly(lost, "reading")
+            counted(lost, "reading")
         );
         readings = readings.saturating_sub(lost);
     }
@@ -152,18 +152,14 @@ fn summary(
     } else {
         ("item or event", "items or events")
     };
-    let kind = if lost == 1 { singular } else { plural };
+    let kind = agree(lost, singular, plural);
     let others = match (may_lack_readings, salvaged.sightings_lost) {
         (true, _) => "readings",
         (false, 0) => "",
         (false, _) => "events",
     };
     let loss = loss(lost, kind, !salvaged.damaged.is_empty(), others);
-    let (to, items, tenants) = (
-        to.display(),
-        found.items,
-        counted_plainly(found.tenants, "tenant"),
-    );
+    let (to, items, tenants) = (to.display(), found.items, counted(found.tenants, "tenant"));
     let held = items_and_readings(items, readings);
     Ok(format!("{text}{to} has {held} of {tenants}; {loss}\n"))
 }

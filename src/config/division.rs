@@ -4,11 +4,11 @@
 //! from `counters`, the file or a coordinator. An explicit setting is never overridden.
 
 use clap::Args;
+use headcount_model::plural::counted;
 use headcount_units::whole;
 
 use super::InvalidSetting;
 use super::values::{self, FromFile, Maybe, optional};
-use crate::plural::counted;
 use headcount_model::{
     BYTE_ORDER_MARK, CounterHistory, CounterName, Division, FirstPlacement, Partition, Partitioning,
 };
@@ -249,7 +249,7 @@ impl DivisionArgs {
         if *next.count.partitions.get_or_insert(Some(of)) != Some(of) {
             return Err(format!(
                 "it has {}: leave out --partitions; headcount repartition changes their number",
-                counted(of.count().into(), "partition")
+                counted(of.count(), "partition")
             ));
         }
         if let Some(kept) = kept {

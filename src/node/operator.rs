@@ -7,10 +7,10 @@ use super::cluster::options_of;
 use super::data_dir::stores::open_existing;
 use super::system::new_life;
 use crate::config::{BrokerArgs, StoreArgs};
-use crate::plural::agree;
 use headcount_auth::ClusterSecret;
 use headcount_log_amqp::{self as amqp, AmqpOptions, Poison, QueueFault, SealOptions, SkipOutcome};
 use headcount_model::CounterName;
+use headcount_model::plural::agree;
 use headcount_store::Store;
 
 /// Deletes the queues of a counter that will not come back. Returns the number of queued batches;

@@ -44,16 +44,15 @@ const CONCRETE: [&str; 6] = [
 
 /// Parts of the program, and the only other parts (`crate::`) and crates (`headcount_`) that each
 /// may name. `config` builds the limits and options that others define.
-const PROGRAM: [(&str, &str); 4] = [
-    ("plural", ""),
+const PROGRAM: [(&str, &str); 3] = [
     (
         "cli",
-        "cli config node plural telemetry auth books calendar client import keys loadgen model net \
+        "cli config node telemetry auth books calendar client import keys loadgen model net \
          rpc rpc_client store units",
     ),
     (
         "config",
-        "config plural telemetry auth client coordinator http keys log model net units",
+        "config telemetry auth client coordinator http keys log model net units",
     ),
     ("telemetry", "telemetry"),
 ];

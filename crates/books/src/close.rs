@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use headcount_model::Aggregate;
+use headcount_model::plural::counted;
 use jiff::Timestamp;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -187,10 +188,7 @@ struct Collector<'a> {
 impl Collector<'_> {
     fn add(&mut self, tenant: String, outcome: Outcome) -> Result<(), Error> {
         self.tenants_left -= 1;
-        let stage = match self.tenants_left {
-            1 => "1 tenant to go".to_owned(),
-            left => format!("{left} tenants to go"),
-        };
+        let stage = format!("{} to go", counted(self.tenants_left, "tenant"));
         (self.on_event)(Event::Stage(&stage));
         match outcome {
             Outcome::Drafted { is_busy: true, .. } if self.is_last_read => {

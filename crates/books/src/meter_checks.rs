@@ -4,6 +4,7 @@
 //! ignored or stopped. A mistyped name would bill nothing, so it is refused.
 
 use futures_util::{StreamExt, TryStreamExt, stream};
+use headcount_model::plural::agree;
 use headcount_model::{Aggregate, Decimal};
 
 use crate::charge::{Charge, Measure};
@@ -204,7 +205,7 @@ pub(crate) async fn unbilled(
         };
         let add = |_, count: Decimal| tenants += usize::from(count > Decimal::ZERO);
         service.totals(&new.tenants, question, add).await?;
-        let noun = if tenants == 1 { "tenant" } else { "tenants" };
+        let noun = agree(tenants, "tenant", "tenants");
         let warning = format!(
             "the meter {meter:?} is not billed, but {tenants} {noun} used it in this period; name \
              it in --meter or --ignore-meter"

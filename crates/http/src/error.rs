@@ -14,6 +14,7 @@ use utoipa::ToSchema;
 use headcount_calendar::UtcTime;
 use headcount_coordinator::{EraseError, ReadError, WriteError};
 use headcount_model::Horizon;
+use headcount_model::plural::counted;
 use headcount_parse::{ItemError, ParseError};
 use headcount_telemetry as telemetry;
 
@@ -328,8 +329,8 @@ impl From<ParseError> for Problem {
             },
             ParseError::NoRoom => Self::bodies_in_flight(),
             ParseError::TooMany(items_max) => Self::too_many_items(format!(
-                "A request may have at most {items_max} item{}. Send several requests.",
-                if items_max == 1 { "" } else { "s" }
+                "A request may have at most {}. Send several requests.",
+                counted(items_max, "item")
             )),
         }
     }

@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 
 use super::BenchError;
-use super::report::plural;
 use super::stats::LoadStats;
 use headcount_client::{ClientError, CounterStatus, CountsRequest, PublicClient, TenantCount};
+use headcount_model::plural::counted;
 
 /// Number of tenants per request for counts.
 const TENANTS_AT_ONCE: usize = 1_000;
@@ -83,7 +83,7 @@ async fn exact_counts(
         let error = match answer {
             Ok(rows) if rows.len() != request.tenants.len() => {
                 let (found, expected) = (rows.len(), request.tenants.len());
-                let why = format!("{found} count{} for {expected}", plural(found as u64));
+                let why = format!("{} for {expected}", counted(found, "count"));
                 return Err(ClientError::Unexpected(why).into());
             }
             Ok(rows) if rows.iter().all(|row| row.exact) => return Ok(rows),
@@ -114,11 +114,11 @@ pub(super) fn compare(prefix: &str, before: &[u64], after: &[u64], stats: &LoadS
         if !(least..=most).contains(&count) {
             checked.wrong += 1;
             checked.example.get_or_insert_with(|| {
-                let s = plural(count);
+                let items = counted(count, "item");
                 if least == most {
-                    format!("{prefix}-t{tenant} has {count} item{s}, not {least}")
+                    format!("{prefix}-t{tenant} has {items}, not {least}")
                 } else {
-                    format!("{prefix}-t{tenant} has {count} item{s}, not {least} to {most}")
+                    format!("{prefix}-t{tenant} has {items}, not {least} to {most}")
                 }
             });
         }

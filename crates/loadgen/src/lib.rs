@@ -32,6 +32,7 @@ use std::io::{self, Write};
 
 use data_encoding::HEXLOWER;
 use headcount_client::{ClientError, NodeUrl, PublicClient};
+use headcount_model::plural::counted;
 use thiserror::Error;
 
 use self::draw::Tenants;
@@ -89,7 +90,7 @@ pub enum BenchError {
         waited_s: u64,
     },
     /// The check failed.
-    #[error("wrong counts for {wrong} of {tenants} tenant{}: {example}", report::plural(*.tenants))]
+    #[error("wrong counts for {wrong} of {}: {example}", counted(.tenants, "tenant"))]
     Wrong {
         /// Number of tenants with an impossible count.
         wrong: u64,

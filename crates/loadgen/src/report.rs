@@ -13,6 +13,7 @@ use super::engine::LoadResult;
 use super::generator::RequestKind;
 use super::options::BenchOptions;
 use super::stats::LoadStats;
+use headcount_model::plural::counted;
 
 /// Version of the JSON object.
 const VERSION: u32 = 1;
@@ -59,11 +60,6 @@ fn per_second(count: u64, seconds: f64) -> f64 {
     } else {
         0.0
     }
-}
-
-/// The suffix of a regular noun after `count`.
-pub(super) fn plural(count: u64) -> &'static str {
-    if count == 1 { "" } else { "s" }
 }
 
 /// A number with commas between thousands.
@@ -205,13 +201,11 @@ impl<'a> Report<'a> {
             None => String::new(),
         };
         format!(
-            "{}: {what}, {:.1} s, {} connection{}, {} tenant{} ({}-t…){pace}\n\n",
+            "{}: {what}, {:.1} s, {}, {} ({}-t…){pace}\n\n",
             self.url,
             self.seconds,
-            grouped(options.connections.into()),
-            plural(options.connections.into()),
-            grouped(options.tenants.into()),
-            plural(options.tenants.into()),
+            counted(grouped(options.connections.into()), "connection"),
+            counted(grouped(options.tenants.into()), "tenant"),
             self.prefix,
         )
     }

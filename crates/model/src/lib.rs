@@ -24,6 +24,8 @@ mod name_order;
 mod origin;
 mod partition;
 mod placement;
+#[doc(hidden)]
+pub mod plural;
 mod position;
 mod purge;
 mod quarter;

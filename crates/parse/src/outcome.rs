@@ -6,6 +6,7 @@ use serde::Serialize;
 use thiserror::Error;
 
 use headcount_model::GroupedItems;
+use headcount_model::plural::counted;
 
 /// Maximum number of invalid items that the error of a rejected body names.
 pub const INVALID_ITEMS_MAX: usize = 100;
@@ -51,7 +52,7 @@ pub enum ParseError {
         detail: String,
     },
     /// Some items are invalid: the errors of the first [`INVALID_ITEMS_MAX`] invalid items.
-    #[error("the items have {} error{}", .0.len(), if .0.len() == 1 { "" } else { "s" })]
+    #[error("the items have {}", counted(.0.len(), "error"))]
     Invalid(Vec<ItemError>),
     /// There are more items than allowed.
     #[error("the body has more than {0} items")]

@@ -38,6 +38,7 @@ use futures_util::stream::BoxStream;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use headcount_model::plural::counted;
 use headcount_model::{ErasedTenants, Growth, Horizon};
 
 /// A counter that answers queries of the type `Q`.
@@ -316,8 +317,8 @@ impl Status {
     pub fn lack(&self) -> Option<String> {
         let holes = Some(self.holes).filter(|&holes| holes > 0);
         let missing = |holes| {
-            let ranges = if holes == 1 { "range" } else { "ranges" };
-            format!("batches are missing in {holes} {ranges} of sequences")
+            let ranges = counted(holes, "range");
+            format!("batches are missing in {ranges} of sequences")
         };
         self.doubt.clone().or_else(|| holes.map(missing))
     }

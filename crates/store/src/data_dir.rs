@@ -12,6 +12,7 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
+use headcount_model::plural::counted;
 use headcount_model::{KEYS_FILE, Partitioning, SECRET_FILE};
 
 use crate::StoreError;
@@ -19,7 +20,6 @@ use crate::fs::dir_lock::{DirLock, LOCK, SharedHold};
 use crate::fs::open_dir::{Access, OpenDir};
 use crate::fs::vfs::{DiskFile, Files, TEMPORARY};
 use crate::util::bytes::{Format, append_checksum};
-use crate::util::plural::counted;
 
 /// The name of the only counter of `serve`. Counters behind a broker must not use this name.
 pub const LOCAL_COUNTER: &str = "local";
@@ -356,7 +356,7 @@ impl Identity {
         }
         if self.partitioning != expected.partitioning {
             let (its, ours) = (self.partitioning.count(), expected.partitioning.count());
-            let its = counted(its, "partition", "partitions");
+            let its = counted(its, "partition");
             let detail = format!("was created for {its}, not for {ours}");
             return Err(foreign(path, detail));
         }

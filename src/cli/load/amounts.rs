@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, RandomState};
 
 use headcount_import::{Reading, ReadingOptions};
+use headcount_model::plural::{agree, counted_as};
 use headcount_model::{Decimal, Version};
 use indicatif::HumanCount;
 use serde::Serialize;
@@ -58,10 +59,10 @@ impl AmountsSummary {
         }
         match self.shared {
             0 => text + "\n",
-            1 => text + "\n1 row is also in an earlier argument, and counts once\n",
-            rows => {
-                let rows = HumanCount(rows);
-                format!("{text}\n{rows} rows are also in an earlier argument, and count once\n")
+            shared => {
+                let rows = counted_as(HumanCount(shared), "row is", "rows are");
+                let count = agree(shared, "counts", "count");
+                format!("{text}\n{rows} also in an earlier argument, and {count} once\n")
             }
         }
     }
@@ -210,7 +211,7 @@ impl Amounts {
     pub(super) fn warning(&self, is_posted: bool) -> Option<String> {
         let (place, id) = self.first_repeat.as_ref()?;
         let least = if self.is_full { "at least " } else { "" };
-        let rows = if self.repeated == 1 { "row" } else { "rows" };
+        let rows = agree(self.repeated, "row", "rows");
         let other_ids = if self.as_posted {
             "give each its own id"
         } else {

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use headcount_import::{Detected, Event, Problem, ReadError, Reading, RowIds, Warning};
+use headcount_model::plural::agree;
 use indicatif::HumanCount;
 use tokio::sync::mpsc;
 
@@ -16,7 +17,6 @@ use super::batch::{SourceBatch, write_item, write_reading};
 use super::overlaps::Overlaps;
 use super::summary::TimeRange;
 use crate::cli::target::Target;
-use crate::plural::agree;
 
 /// Size in bytes at which a batch is full, far below the service's limit on request bodies.
 const BATCH_BYTES_MAX: usize = 2 * 1024 * 1024;

@@ -12,13 +12,13 @@ use futures_util::{StreamExt, stream};
 use headcount_calendar::{Numbers, parse_instant_ms};
 use headcount_client::{Client, MeterValue, Misses, Options, ReadingLookup};
 use headcount_import::Reading;
+use headcount_model::plural::counted;
 use headcount_model::{Horizon, Version, Versions};
 use indicatif::HumanCount;
 use serde::{Serialize, Serializer};
 
 use super::LoadArgs;
 use super::amounts::values;
-use crate::plural::counted;
 
 /// How many rows to look up if the responses do not report misses.
 const SAMPLE_ROWS_MAX: usize = 1_000;
@@ -238,7 +238,10 @@ impl Compared {
             .counts()
             .map(|count| format!("{} {}", HumanCount(count.0), count.1));
         let counts = Vec::from_iter(counts).join(", ");
-        let sample = format!("Of a sample of {}", counted(self.compared, noun));
+        let sample = format!(
+            "Of a sample of {}",
+            counted(HumanCount(self.compared), noun)
+        );
         match (self.is_sample, counts.is_empty()) {
             (false, true) => String::new(),
             (false, false) => format!("The service may have other totals: {counts}\n"),
@@ -254,9 +257,12 @@ impl Compared {
     pub(super) fn warnings(self, revision: Option<u64>) -> Vec<String> {
         let rows = |count: u64| {
             if self.is_sample {
-                format!("{count} of {}", counted(self.compared, "sampled row"))
+                format!(
+                    "{count} of {}",
+                    counted(HumanCount(self.compared), "sampled row")
+                )
             } else {
-                counted(count, "row")
+                counted(HumanCount(count), "row")
             }
         };
         let conflicting = format!(

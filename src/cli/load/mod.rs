@@ -44,9 +44,9 @@ use super::doubts::Doubt;
 use super::print::{print, print_json};
 use super::target::Target;
 use crate::node::signals::StopSignals;
-use crate::plural::agree;
 use headcount_client::{ClientError, PublicClient};
 use headcount_import::{Options, ReadError};
+use headcount_model::plural::agree;
 
 /// Maximum number of batches read ahead of those in flight.
 const READ_AHEAD: usize = 4;

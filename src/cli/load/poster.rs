@@ -13,8 +13,9 @@ use super::report::SHOWN_ROWS_MAX;
 use super::step::{ItemErrors, Step, TOO_LARGE, indexes, step};
 use super::{Load, LoadError};
 use crate::cli::target::Target;
-use crate::plural::counted;
 use headcount_client::{ClientError, FailedPost, PostOutcome, PublicClient, Retries};
+use headcount_model::plural::counted;
+use indicatif::HumanCount;
 
 /// Posts several batches concurrently.
 pub(super) struct Poster<'a> {
@@ -145,7 +146,7 @@ impl<'a> Poster<'a> {
             }
             report
                 .progress
-                .set_message(counted(totals.accepted.get(), "item"));
+                .set_message(counted(HumanCount(totals.accepted.get()), "item"));
         }
         if !*in_doubt {
             totals.in_doubt.subtract(items as u64);

@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 
 use headcount_client::ClientError;
 use headcount_import::{Detected, Warning};
+use headcount_model::plural::agree;
 use indicatif::{HumanCount, ProgressBar, ProgressStyle};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::LoadArgs;
 use crate::cli::print::{print, print_error, print_json_error};
-use crate::plural::agree;
 use crate::telemetry::terminal::shown_on;
 
 /// Rejected rows of one kind that get a line of their own.
@@ -211,7 +211,7 @@ impl Rejected {
         };
         let files = self.ranges.chunk_by(|a, b| a.0 == b.0).map(|ranges| {
             let lines: Vec<String> = ranges.iter().map(range).collect();
-            let count = ranges.iter().map(|(_, first, last)| last - first + 1).sum();
+            let count: u64 = ranges.iter().map(|(_, first, last)| last - first + 1).sum();
             let noun = agree(count, "line", "lines");
             format!("{}, {noun} {}", ranges[0].0, lines.join(", "))
         });

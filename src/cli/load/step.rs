@@ -5,8 +5,7 @@
 use std::collections::BTreeSet;
 
 use headcount_client::{ClientError, PostOutcome};
-
-use crate::plural::agree;
+use headcount_model::plural::agree;
 
 pub(super) const TOO_LARGE: u16 = 413;
 /// Statuses of responses that list faulty items: invalid JSON, and invalid items.

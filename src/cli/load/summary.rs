@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use headcount_model::Horizon;
+use headcount_model::plural::{agree, counted};
 use indicatif::HumanCount;
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -15,7 +16,6 @@ use super::amounts::AmountsSummary;
 use super::misses::Compared;
 use super::{Load, LoadError};
 use crate::cli::target::Target;
-use crate::plural::{agree, counted};
 
 /// A number that the reader and the poster share.
 #[derive(Default)]
@@ -163,13 +163,8 @@ impl Summary {
     pub(super) fn text(&self) -> String {
         let mut text = self.headline();
         if self.new.is_some() || self.read != self.items {
-            let rows = if self.read == 1 { "row" } else { "rows" };
-            let _ = writeln!(
-                text,
-                "{} {rows} read: {}",
-                HumanCount(self.read),
-                self.rows()
-            );
+            let rows = counted(HumanCount(self.read), "row");
+            let _ = writeln!(text, "{rows} read: {}", self.rows());
         }
         if let (Some(earliest), Some(latest)) = (&self.earliest, &self.latest) {
             let _ = writeln!(text, "Times from {earliest} to {latest}");
@@ -195,7 +190,7 @@ impl Summary {
             };
         }
         if self.trimmed > 0 {
-            let lines = counted(self.trimmed, "line");
+            let lines = counted(HumanCount(self.trimmed), "line");
             let _ = writeln!(text, "Spaces around fields were removed on {lines} of CSV");
         }
         text
@@ -213,10 +208,10 @@ impl Summary {
                     (true, true) => "Voided",
                     (false, _) => "Stopped after",
                 },
-                counted(self.items, noun),
+                counted(HumanCount(self.items), noun),
                 self.seconds,
                 HumanCount((self.items as f64 / self.seconds.max(0.001)) as u64),
-                counted(self.lines, "line"),
+                counted(HumanCount(self.lines), "line"),
                 HumanCount(self.retries),
                 agree(self.retries, "retry", "retries"),
             )

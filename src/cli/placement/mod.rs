@@ -14,16 +14,16 @@ use std::fs::File;
 use std::io::Write;
 use std::time::Duration;
 
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::{HumanCount, ProgressBar, ProgressStyle};
 
 use super::operator::{OperatorError, confirm};
 use super::print::{print, print_json};
 use super::status::{in_time, is_silent};
 use crate::config::DivisionArgs;
 use crate::node::{self, NodeError};
-use crate::plural::counted;
 use args::{ChangeArgs, ChangeOptions, ProgressArgs};
 use headcount_client::{ClientError, CounterStatus, PublicClient};
+use headcount_model::plural::counted;
 use headcount_model::{CounterChange, CounterName};
 use plan::Plan;
 use progress::{Listed, Progress, Stage, with_earlier_answers};
@@ -178,7 +178,7 @@ fn consequences(next: &DivisionArgs, gone: Option<&CounterName>) -> String {
     let counters = next.counters().present().len();
     let replicas = next.whole().replicas;
     if counters < replicas {
-        let counters = counted(counters as u64, "counter");
+        let counters = counted(HumanCount(counters as u64), "counter");
         text += &format!("Each item is then on {counters} instead of {replicas}.\n");
     }
     if let Some(name) = gone {

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::plan::{Plan, PlannedReplica};
 use crate::cli::status::is_silent;
-use crate::plural::agree;
 use headcount_client::CounterStatus;
+use headcount_model::plural::agree;
 use headcount_model::{CounterChange, CounterName};
 
 /// The most names in a message.

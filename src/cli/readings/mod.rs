@@ -12,6 +12,7 @@ use std::io::IsTerminal;
 use std::sync::Arc;
 
 use headcount_client::{ClientError, MeterRequest, PublicClient, ReadingsPage};
+use headcount_model::plural::{counted, counted_as};
 use indicatif::{HumanCount, ProgressBar};
 use jiff::Timestamp;
 use thiserror::Error;
@@ -24,7 +25,6 @@ use super::meter_hint::names;
 use super::print::print;
 use super::retry::{period_error, warn};
 use super::usage::{ERASED_READINGS, NO_TENANTS, unknown_name};
-use crate::plural::{counted_as, counted_plainly};
 
 /// Why a list of readings failed, or is incomplete or inexact.
 #[derive(Debug, Error)]
@@ -35,7 +35,7 @@ pub enum ReadingsError {
     /// A page failed after this number of readings.
     #[error(
         "the list is incomplete after {listed}: {why}",
-        listed = counted_plainly(.0, "reading"),
+        listed = counted(.0, "reading"),
         why = period_error(.1)
     )]
     Incomplete(u64, ClientError),
@@ -179,7 +179,7 @@ impl<'a> List<'a> {
         }
         if page.next_cursor.is_none() && self.args.tenant.is_none() {
             self.tenants += 1;
-            let tenants = counted_plainly(HumanCount(self.tenants), "tenant");
+            let tenants = counted(HumanCount(self.tenants), "tenant");
             self.progress.set_message(format!("{tenants}, "));
         }
     }

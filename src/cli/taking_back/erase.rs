@@ -18,10 +18,10 @@ use crate::cli::print::{print, print_error};
 use crate::cli::retry::{RetryArgs, remedy, retried};
 use crate::cli::table::table;
 use crate::cli::{KeyArgs, UrlArgs};
-use crate::plural::counted;
 use headcount_client::{
     ClientError, CountsRequest, ErasurePreview, PublicClient, TenantCount, TenantsRequest,
 };
+use headcount_model::plural::counted;
 use headcount_model::{ERASED_TENANTS_MAX, TenantName};
 
 /// Requests in flight.
@@ -260,7 +260,7 @@ fn overview(chosen: &[Chosen], previews: &[ErasurePreview], only_readings: &[boo
 
 fn consequences(args: &EraseArgs, tenants: usize, can_reopen: bool) -> String {
     let unlisted = args.prefix.as_ref().map(|_| format!("{UNLISTED}.\n"));
-    let tenants = counted(tenants as u64, "tenant");
+    let tenants = counted(HumanCount(tenants as u64), "tenant");
     let afterwards = match (args.reopen, can_reopen) {
         (true, _) => "Each name then comes back empty, after a purge that may take minutes.",
         (false, true) => "An erased name takes no items until `headcount erase --reopen`.",

@@ -12,8 +12,9 @@ use super::progress::Progress;
 use crate::cli::print::{print, print_error};
 use crate::cli::retry::{RetryArgs, remedy, retried};
 use crate::cli::{KeyArgs, UrlArgs};
-use crate::plural::{agree, counted};
 use headcount_client::{ClientError, CounterPurge, PublicClient};
+use headcount_model::plural::{agree, counted};
+use indicatif::HumanCount;
 
 /// The first pause between requests for the progress; it doubles.
 const POLL_MIN: Duration = Duration::from_millis(20);
@@ -153,7 +154,7 @@ async fn follow(client: &PublicClient, args: Purge) -> Result<Vec<CounterPurge>,
         let purging = counters.iter().filter(|counter| is_purging(counter));
         let text = match purging.fold(0, |sum, counter| counter.keys_left.saturating_add(sum)) {
             0 => "purging".to_owned(),
-            keys => format!("purging: {} left to read", counted(keys, "key")),
+            keys => format!("purging: {} left to read", counted(HumanCount(keys), "key")),
         };
         progress.show(text);
         tokio::time::sleep(pause).await;

@@ -16,8 +16,8 @@ use crate::cli::load::{LoadArgs, LoadError, post_files};
 use crate::cli::print::{print, print_json};
 use crate::cli::retry::{RetryArgs, remedy, warn};
 use crate::cli::target::Target;
-use crate::plural::agree;
 use headcount_client::{ClientError, PublicClient};
+use headcount_model::plural::agree;
 use headcount_model::{NameError, TenantName, check_item_id};
 
 /// Extensions by which an argument is taken for a file, even for one that does not exist.

@@ -16,6 +16,7 @@ mod pager;
 mod table;
 
 use headcount_client::ClientError;
+use headcount_model::plural::counted;
 use indicatif::ProgressBar;
 use thiserror::Error;
 
@@ -31,7 +32,6 @@ pub(super) use self::pager::read_shrinking;
 pub(super) use self::table::date;
 use super::export::progress_bar;
 use super::retry::period_error;
-use crate::plural::counted_plainly;
 
 /// Why a usage report failed, or is incomplete or inexact.
 #[derive(Debug, Error)]
@@ -42,7 +42,7 @@ pub enum UsageError {
     /// A page failed after this number of tenants.
     #[error(
         "the usage is incomplete after {listed}: {why}",
-        listed = counted_plainly(.0, "tenant"),
+        listed = counted(.0, "tenant"),
         why = period_error(.1)
     )]
     Incomplete(u64, ClientError),

@@ -6,6 +6,7 @@
 use std::fmt::Write;
 
 use headcount_client::{TenantUsage, UsagePage};
+use headcount_model::plural::counted;
 use indicatif::HumanCount;
 
 use crate::cli::listing::visible;
@@ -78,8 +79,7 @@ fn period(usage: &TenantUsage, step: Option<&str>, rolling: &str) -> String {
 /// A number of steps, such as `30 days`.
 pub(super) fn in_steps(count: usize, step: &str) -> String {
     let unit = if step == "15m" { "quarter-hour" } else { step };
-    let plural = if count == 1 { "" } else { "s" };
-    format!("{count} {unit}{plural}")
+    counted(count, unit)
 }
 
 /// The end of a heading: the step, the period and the zone.

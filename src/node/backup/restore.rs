@@ -22,9 +22,9 @@ use crate::node::data_dir::stores::{options, refuse_file, verify};
 use crate::node::repartition::{Source, open_sources};
 use crate::node::system::raise_files_limit;
 use crate::node::{LOCAL_COUNTER, Recount};
-use crate::plural::counted;
 use headcount_cluster::partitions::{Tenure, partitions, place};
 use headcount_http::LastBackup;
+use headcount_model::plural::counted;
 use headcount_model::{
     CounterName, Epoch, Horizon, ItemHash, Origin, Partitioning, Restored, Service,
 };
@@ -242,7 +242,7 @@ fn beside(dir: &Path) -> Result<Vec<Piece>, CopyError> {
             whole.display(),
             format!(
                 "it is of a service with {}, not {count}; name an empty one",
-                counted(found.into(), "partition")
+                counted(found, "partition")
             ),
         )),
         _ => Ok(consistency::pieces(&whole)),

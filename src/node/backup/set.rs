@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 use super::{CopyError, unusable};
 use crate::node::data_dir::consistency::PartitionOf;
 use crate::node::data_dir::partition_dirs::{is_used, named_dirs, part_of};
-use crate::plural::counted;
 use headcount_cluster::partitions::place;
+use headcount_model::plural::counted;
 use headcount_model::{KEYS_FILE, Partitioning};
 use headcount_store::{LOCK_FILE, StoreError, make_dir};
 
@@ -132,7 +132,7 @@ pub(crate) fn open(set: &Path, of: Partitioning) -> Result<File, CopyError> {
         Some(found) if found == of => None,
         Some(found) => Some(format!(
             "a backup of {}, not of {}",
-            counted(found.count().into(), "partition"),
+            counted(found.count(), "partition"),
             of.count()
         )),
         None => names

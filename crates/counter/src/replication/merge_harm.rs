@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use super::snapshot_keys::Keys;
+use headcount_model::plural::counted;
 use headcount_model::{
     ErasedTenants, GroupKind, GroupName, Horizon, Lineage, Partition, Position, RESTORED_EPOCH,
     TenantName, Version,
@@ -347,10 +348,8 @@ impl fmt::Display for MergeHarm {
                 Harm::CorrectsReadings => ("change", "reading"),
             };
             let named = tally.named.iter();
-            let named = named.map(|(tenant, keys)| {
-                let plural = if *keys == 1 { "" } else { "s" };
-                format!("{keys} {unit}{plural} of {:?}", tenant.as_str())
-            });
+            let named = named
+                .map(|(tenant, keys)| format!("{} of {:?}", counted(keys, unit), tenant.as_str()));
             let others = (tally.others > 0).then(|| format!("{} of other tenants", tally.others));
             format!("{verb} {}", Vec::from_iter(named.chain(others)).join(", "))
         });

@@ -10,6 +10,7 @@ use super::{CounterError, CounterTask};
 use crate::query::erasure::PurgeOf;
 use crate::snapshot::Part;
 use headcount_log::Deliveries;
+use headcount_model::plural::counted;
 use headcount_model::{GroupKind, GroupName, ItemHash, Position};
 use headcount_store::{Store, StoreError};
 
@@ -153,7 +154,6 @@ impl SnapshotCollector {
     /// Progress text for operators. Sightings arrive first, so an item count alone would look
     /// stuck.
     pub(crate) fn progress(&self) -> String {
-        let counted = |count, noun| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
         let items = counted(self.items, "item");
         match self.sightings {
             _ if self.readings > 0 => format!("{items} and {}", counted(self.readings, "reading")),

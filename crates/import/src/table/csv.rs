@@ -9,6 +9,7 @@
 //! text, and spaces and tabs around a field are removed unless they are inside quotes.
 
 use headcount_model::BYTE_ORDER_MARK;
+use headcount_model::plural::counted_as;
 use memchr::{memchr2, memchr3};
 
 use super::Record;
@@ -63,8 +64,8 @@ pub(super) fn peek(
             {
                 Err(ReadError::Stopped) if problem == Problem::Unclosed => {
                     let lines = line_ends(&input.buffered()[offset..]);
-                    let subject = if lines == 1 { "line is" } else { "lines are" };
-                    let why = format!("a quote is still open, so {lines} {subject} not loaded");
+                    let subject = counted_as(lines, "line is", "lines are");
+                    let why = format!("a quote is still open, so {subject} not loaded");
                     return Err(ReadError::Line(record.line, why));
                 }
                 extended => extended?,

@@ -6,6 +6,5 @@ pub(crate) mod bytes;
 pub(crate) mod hash;
 pub(crate) mod hash_index;
 pub(crate) mod huge_pages;
-pub(crate) mod plural;
 pub(crate) mod search;
 pub(crate) mod threads;

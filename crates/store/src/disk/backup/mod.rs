@@ -61,7 +61,7 @@ use thiserror::Error;
 
 use crate::StoreError;
 use crate::util::bytes::layout;
-use crate::util::plural::counted;
+use headcount_model::plural::counted;
 
 const MAGIC: [u8; 4] = *b"HCBK";
 const VERSION: u32 = 1;
@@ -213,7 +213,7 @@ pub enum BackupError {
     /// A recount found other numbers than the store had.
     #[error(
         "the recount of the backup found wrong counts for {}",
-        counted(.0, "tenant", "tenants")
+        counted(.0, "tenant")
     )]
     Miscounted(u64),
     /// A file could not be read or written.

@@ -28,8 +28,8 @@ use crate::fs::open_dir::{Access, OpenDir};
 use crate::fs::vfs::{Files, TEMPORARY};
 use crate::state::checkpoint::{self, Image};
 use crate::state::key_totals::KeyTotals;
-use crate::util::plural::counted;
 use crate::{CommittedState, Key, StoreError, StoreShape};
+use headcount_model::plural::{counted, counted_as};
 use headcount_model::{GroupName, ItemHash};
 
 /// Opens the store in `files`, or makes a new one if there is none. Returns its state, and the
@@ -162,10 +162,7 @@ fn read(
     manifest.refuse_former(&**files)?;
     if manifest.partitioning != shape.partitioning {
         let (its, ours) = (manifest.partitioning.count(), shape.partitioning.count());
-        let (its, ours) = (
-            counted(its, "partition", "partitions"),
-            counted(ours, "is", "are"),
-        );
+        let (its, ours) = (counted(its, "partition"), counted_as(ours, "is", "are"));
         return Err(StoreError::Foreign {
             path: files.dir_path().to_owned(),
             detail: format!("the store has {its}, but {ours} configured"),

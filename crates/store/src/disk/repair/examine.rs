@@ -22,7 +22,7 @@ use crate::fs::vfs::Files;
 use crate::state::checkpoint;
 use crate::state::epoch_file::EpochFile;
 use crate::util::hash::{STORED_SEEDS, name_hash};
-use crate::util::plural::counted;
+use headcount_model::plural::{agree, counted, counted_as};
 use headcount_model::{GroupKind, GroupName, ItemHash};
 
 /// The number of damaged places that are described: 400 MB of blocks, in 20 MB of text.
@@ -59,27 +59,23 @@ impl fmt::Display for Examination {
         for place in &self.places {
             writeln!(f, "{place}")?;
         }
-        let places = if self.damaged == 1 {
-            "place is"
-        } else {
-            "places are"
-        };
+        let places = agree(self.damaged, "place is", "places are");
         let (damaged, lost) = (self.damaged, self.items_lost);
-        let all = counted(self.items + lost, "item", "items");
+        let all = counted(self.items + lost, "item");
         let later = match self.journal_damage {
             Some(_) => ", nor those that the journal has after its damage",
             None => "",
         };
         let what = match (self.is_loss_mixed, self.sightings_lost) {
-            _ if self.has_taken_back => counted(
+            _ if self.has_taken_back => counted_as(
                 lost,
                 "item, event, void or erasure",
                 "items, events, voids or erasures",
             ),
-            (true, _) => counted(lost, "item or event", "items or events"),
+            (true, _) => counted_as(lost, "item or event", "items or events"),
             (false, 0) => format!("{lost} of {all}"),
             (false, events) => {
-                format!("{} and {lost} of {all}", counted(events, "event", "events"))
+                format!("{} and {lost} of {all}", counted(events, "event"))
             }
         };
         writeln!(
@@ -312,7 +308,7 @@ fn is_in_place(
 fn describe_lost(run: &Run, number: u64) -> String {
     let group = |block| run.index.begin(block).map(|(group, _)| group);
     let keys = run.index.keys_of(number);
-    let had = |singular, plural| format!("it had {}", counted(keys, singular, plural));
+    let had = |singular, plural| format!("it had {}", counted_as(keys, singular, plural));
     let contents = match [number, number + 1].map(|block| group(block).map(GroupName::kind)) {
         [None | Some(GroupKind::Ids), _] => had("item", "items"),
         [Some(GroupKind::Sightings), Some(GroupKind::Sightings)] => had("event", "events"),
