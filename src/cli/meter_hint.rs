@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use headcount_client::{MeterNames, PublicClient, ReadError, UsageRequest};
 use headcount_model::plural::agree;
+use headcount_model::shell_word;
 
 use super::UrlArgs;
 
@@ -98,14 +99,4 @@ fn flag(name: &str, value: Option<&str>) -> String {
         let separator = if value.starts_with('-') { '=' } else { ' ' };
         format!(" --{name}{separator}{}", shell_word(value))
     })
-}
-
-/// Quotes `text` as one word of a POSIX shell.
-fn shell_word(text: &str) -> String {
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "_-./:".contains(letter);
-    if !text.is_empty() && text.chars().all(is_plain) {
-        text.to_owned()
-    } else {
-        format!("'{}'", text.replace('\'', "'\\''"))
-    }
 }

@@ -4,6 +4,8 @@
 
 use std::fmt::Write;
 
+use headcount_model::shell_word;
+
 use crate::columns::{ColumnMap, is_among};
 use crate::names::{Found, find, is_named, parts};
 use crate::quote::{listed, shown};
@@ -204,13 +206,5 @@ fn command(file: &str, columns: &[(&str, String)], rows: &Rows<'_>) -> String {
 
 /// Quotes `text` as one shell word, and replaces control characters.
 fn quoted(text: &str) -> String {
-    let is_plain = |letter: char| letter.is_alphanumeric() || "_-./".contains(letter);
-    if !text.is_empty() && text.chars().all(is_plain) {
-        text.to_owned()
-    } else {
-        format!(
-            "'{}'",
-            text.replace('\'', "'\\''").replace(char::is_control, "?")
-        )
-    }
+    shell_word(text).replace(char::is_control, "?")
 }

@@ -100,14 +100,18 @@ fn digest_of(tenant: &TenantName) -> u64 {
 }
 
 impl TenantItems {
-    /// The mark that erases a tenant. It has the lowest hash of each partition, so that every
-    /// partition receives one key.
+    /// The mark that erases a tenant, with one key for each partition.
     #[must_use]
     pub fn mark(tenant: &TenantName, partitioning: Partitioning) -> Self {
-        let ranges = partitioning.of_tenant(tenant.as_str()).ranges();
+        Self::in_each_partition(GroupName::of_mark(tenant.tenant()), partitioning)
+    }
+
+    /// The lowest hash of each partition, so that every partition receives one key of `group`.
+    pub(crate) fn in_each_partition(group: GroupName, partitioning: Partitioning) -> Self {
+        let ranges = partitioning.of_tenant(group.as_str()).ranges();
         Self {
-            tenant: GroupName::of_mark(tenant.tenant()),
             hashes: ranges.map(|(_, least)| least).collect(),
+            tenant: group,
         }
     }
 }

@@ -49,12 +49,7 @@ impl TenantItems {
     /// The keys that raise the horizon: like a [mark](Self::mark), one for each partition.
     #[must_use]
     pub fn horizon(horizon: Horizon, partitioning: Partitioning) -> Self {
-        let group = GroupName::of_horizon(horizon);
-        let ranges = partitioning.of_tenant(group.as_str()).ranges();
-        Self {
-            hashes: ranges.map(|(_, least)| least).collect(),
-            tenant: group,
-        }
+        Self::in_each_partition(GroupName::of_horizon(horizon), partitioning)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Text conventions for settings and for exchanging data: URLs, CSV and byte order marks.
+//! Text conventions for settings and for exchanging data: URLs, CSV, shells and byte order marks.
 //!
 //! Invariant: each rule applies to the whole text, independent of its source. An ambiguous address
 //! is rejected, because misparsing it could display part of the password as the host.
@@ -73,6 +73,17 @@ fn is_like_formula(text: &str) -> bool {
     let start =
         text.trim_start_matches(|character: char| character == '\'' || character.is_whitespace());
     start.starts_with(FORMULA_SIGNS)
+}
+
+/// Quotes `text` as one word of a POSIX shell.
+#[must_use]
+pub fn shell_word(text: &str) -> String {
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "_-./:".contains(letter);
+    if !text.is_empty() && text.chars().all(is_plain) {
+        text.to_owned()
+    } else {
+        format!("'{}'", text.replace('\'', "'\\''"))
+    }
 }
 
 #[cfg(test)]

@@ -124,6 +124,14 @@ impl<'v> Labels<'v> {
         }
     }
 
+    /// The meter and dimension names at the start of `text`: `meters/names`. Empty for a void.
+    #[inline]
+    #[must_use]
+    pub fn shape_of(text: &str) -> &str {
+        let Labels { meters, names, .. } = Labels::of(text);
+        shape_in(text, meters, names)
+    }
+
     /// The dimension with this name; empty if there is none.
     #[must_use]
     pub fn dimension(self, name: &str) -> &'v str {
@@ -131,6 +139,12 @@ impl<'v> Labels<'v> {
         all.find(|&(candidate, _)| candidate == name)
             .map_or("", |(_, text)| text)
     }
+}
+
+#[inline]
+fn shape_in<'v>(text: &'v str, meters: &str, names: &str) -> &'v str {
+    text.get(..meters.len() + 1 + names.len())
+        .unwrap_or_default()
 }
 
 /// The parts of a [`Version`]. A void has no values.
@@ -430,8 +444,7 @@ impl<'v> VersionParts<'v> {
     #[inline]
     #[must_use]
     pub fn shape(self) -> &'v str {
-        let bytes = self.meters.len() + 1 + self.names.len();
-        self.labels.get(..bytes).unwrap_or_default()
+        shape_in(self.labels, self.meters, self.names)
     }
 
     /// The meters with their values, sorted by meter.

@@ -82,17 +82,11 @@ pub(super) fn decode(bytes: &[u8], kind: Kind, with_ids: bool) -> Option<Chunk> 
 
 /// A row with these labels and default numbers, and the number of its meters.
 fn row_with(labels: &str) -> (ChunkRow<'_>, usize) {
-    let Labels {
-        meters,
-        names,
-        texts,
-    } = Labels::of(labels);
+    let Labels { meters, texts, .. } = Labels::of(labels);
     let row = ChunkRow {
         hash: NO_HASH,
         id: "",
-        shape: labels
-            .get(..meters.len() + 1 + names.len())
-            .unwrap_or_default(),
+        shape: Labels::shape_of(labels),
         texts,
         revision: 0,
         time_ms: 0,

@@ -65,6 +65,17 @@ const FORMER: Format = Format {
     version: 1,
     ..FORMAT
 };
+/// All versions, in ascending order.
+const FORMATS: [Format; 8] = [
+    FORMER,
+    FORMAT,
+    WITH_EPOCHS,
+    WITH_SIGHTINGS,
+    WITH_DELETIONS,
+    WITH_LEDGER,
+    WITH_LINES,
+    WITH_HORIZON,
+];
 /// Size in bytes above which the manifest is damaged: compaction keeps the number of runs far below
 /// that.
 const BYTES_MAX: u64 = 1 << 20;
@@ -240,26 +251,11 @@ impl Manifest {
     pub(crate) fn read(files: &dyn Files) -> Result<Self, StoreError> {
         let file = files.open_file(NAME)?;
         match file.read_small(&FORMAT, BYTES_MAX, Self::decode) {
-            Err(StoreError::Version { found, .. }) if found == FORMER.version => {
-                file.read_small(&FORMER, BYTES_MAX, Self::decode)
-            }
-            Err(StoreError::Version { found, .. }) if found == WITH_EPOCHS.version => {
-                file.read_small(&WITH_EPOCHS, BYTES_MAX, Self::decode)
-            }
-            Err(StoreError::Version { found, .. }) if found == WITH_SIGHTINGS.version => {
-                file.read_small(&WITH_SIGHTINGS, BYTES_MAX, Self::decode)
-            }
-            Err(StoreError::Version { found, .. }) if found == WITH_DELETIONS.version => {
-                file.read_small(&WITH_DELETIONS, BYTES_MAX, Self::decode)
-            }
-            Err(StoreError::Version { found, .. }) if found == WITH_LEDGER.version => {
-                file.read_small(&WITH_LEDGER, BYTES_MAX, Self::decode)
-            }
-            Err(StoreError::Version { found, .. }) if found == WITH_LINES.version => {
-                file.read_small(&WITH_LINES, BYTES_MAX, Self::decode)
-            }
-            Err(StoreError::Version { found, .. }) if found >= WITH_HORIZON.version => {
-                file.read_small(&WITH_HORIZON, BYTES_MAX, Self::decode)
+            Err(StoreError::Version { found, .. }) => {
+                // For an unknown version, the error names the newest version that can be read.
+                let [.., newest] = &FORMATS;
+                let known = FORMATS.iter().find(|format| format.version == found);
+                file.read_small(known.unwrap_or(newest), BYTES_MAX, Self::decode)
             }
             read => read,
         }
@@ -319,17 +315,7 @@ impl Manifest {
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        let mut formats = [
-            FORMAT,
-            WITH_EPOCHS,
-            WITH_SIGHTINGS,
-            WITH_DELETIONS,
-            WITH_LEDGER,
-            WITH_LINES,
-            WITH_HORIZON,
-            FORMER,
-        ]
-        .into_iter();
+        let mut formats = FORMATS.iter();
         let (version, mut cursor) =
             formats.find_map(|format| Some((format.version, format.fields(bytes)?)))?;
         let mut manifest = Self {

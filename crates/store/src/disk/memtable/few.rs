@@ -27,11 +27,11 @@ pub(super) struct FewReadings(Arc<SmallVec<[FirstVersion; 1]>>);
 /// The shape of a reading's line; empty if there is no line.
 fn shape_of(reading: &FirstVersion) -> &str {
     let (version, _) = reading.texts();
-    let Labels { meters, names, .. } = Labels::of(version);
-    version
-        .get(..meters.len() + 1 + names.len())
-        .filter(|_| reading.has_line)
-        .unwrap_or_default()
+    if reading.has_line {
+        Labels::shape_of(version)
+    } else {
+        ""
+    }
 }
 
 impl FewReadings {
