@@ -6,7 +6,9 @@
 //! removal can leave a larger difference until the next change.
 
 pub(crate) mod counter_history;
+pub(crate) mod counter_name;
 pub(crate) mod division;
+pub(crate) mod partition;
 
 use std::collections::BTreeSet;
 

@@ -9,6 +9,7 @@
 //! prefixed by a character whose code point is the length in bytes. The time is in Unix
 //! milliseconds. The part before the last slash is the [`Labels`], which many readings share.
 
+pub(crate) mod decimal;
 pub(crate) mod digest;
 pub(crate) mod distinct;
 pub(crate) mod list;

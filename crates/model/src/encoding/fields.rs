@@ -5,7 +5,7 @@
 //! The files of a store have a decoder of their own, `bytes.rs` in `headcount-store`: their formats
 //! have checksums and variable-length integers, and their errors name a place in a file.
 
-use super::{GroupName, ITEM_HASH_BYTES};
+use crate::{GroupName, ITEM_HASH_BYTES};
 
 /// Why bytes violate their format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use super::{CounterName, Epoch, Sequence};
+use crate::{CounterName, Epoch, Sequence};
 
 /// Maximum number of sequences in one [`Acceptance`]. A counter takes about a microsecond to record
 /// a sequence, and a range of one sequence takes 32 bytes.

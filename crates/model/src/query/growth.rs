@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::TenantName;
+use crate::TenantName;
 
 /// The tenants with the most new items of the last minutes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -9,7 +9,7 @@ use data_encoding::HEXLOWER;
 use serde::de::{self, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{
+use crate::{
     CounterName, Decimal, Epoch, ItemHash, LossId, Partition, Requirement, Sequence, Sequences,
     TenantName, ValueSet, Version,
 };

@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{GroupName, Partitioning, TenantItems, Version};
+use crate::{GroupName, Partitioning, TenantItems, Version};
 
 /// An instant in Unix milliseconds. Readings that are dated earlier have expired.
 #[derive(

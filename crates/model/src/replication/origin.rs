@@ -6,7 +6,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Acceptance, Batch, BatchId, Epoch, Partition, Partitioning, Sequence};
+use crate::{Acceptance, Batch, BatchId, Epoch, Partition, Partitioning, Sequence};
 
 /// Maximum number of ids of a service that a store keeps.
 pub const SERVICE_IDS_MAX: usize = 16;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use strum::VariantArray;
 
-use super::Quarter;
+use crate::Quarter;
 
 /// The maximum number of buckets of a period.
 pub const BUCKETS_MAX: usize = 10_000;

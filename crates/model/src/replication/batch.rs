@@ -7,7 +7,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{
+use crate::{
     Acceptance, Completes, GroupedItems, ITEM_HASH_BYTES, ItemHash, Marks, Partition, Shares,
     TenantItems, item_count,
 };

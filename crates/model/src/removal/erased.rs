@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-use super::{GroupKind, GroupName, ItemHash, Partitioning, TenantItems, TenantName};
+use crate::{GroupKind, GroupName, ItemHash, Partitioning, TenantItems, TenantName};
 
 /// Maximum number of erased tenants. Every node keeps their names in memory.
 pub const ERASED_TENANTS_MAX: usize = 100_000;

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::Epoch;
+use crate::Epoch;
 
 /// Input that differs at every draw.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -27,8 +27,8 @@ use std::fmt;
 use smol_str::{SmolStr, SmolStrBuilder};
 use strum::VariantArray;
 
-use super::{CheckedTenant, Horizon, NameError, Quarter, TenantName, Version, check_item_id};
 use crate::reading::{VersionParts, split_at};
+use crate::{CheckedTenant, Horizon, NameError, Quarter, TenantName, Version, check_item_id};
 
 /// Sorts before every character that a tenant's name can contain.
 const SEPARATOR: char = '\x01';

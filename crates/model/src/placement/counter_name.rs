@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-use super::Partition;
+use crate::Partition;
 
 /// The maximum number of characters in a counter's name.
 pub const COUNTER_NAME_CHARS_MAX: usize = 64;

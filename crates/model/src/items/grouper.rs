@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 use super::grouped_items::concatenated;
 use super::id_hasher::IdHasher;
 use super::name_order::each_ascending;
-use super::{CheckedTenant, GroupName, GroupedItems, Quarter, TenantItems};
+use crate::{CheckedTenant, GroupName, GroupedItems, Quarter, TenantItems};
 
 /// Collects valid items, and returns them as [`GroupedItems`].
 #[derive(Default)]

@@ -11,7 +11,7 @@ use std::array;
 
 use smallvec::SmallVec;
 
-use super::{ITEM_HASH_BYTES, ItemHash};
+use crate::{ITEM_HASH_BYTES, ItemHash};
 
 /// Number of ids that are hashed together.
 const LANES: usize = 16;

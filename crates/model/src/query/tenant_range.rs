@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::GroupKind;
+use crate::GroupKind;
 
 /// A range of tenants, in ascending order of the bytes of their names.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,8 +10,8 @@ use std::ops::Deref;
 use smallvec::{SmallVec, smallvec};
 
 use super::name_order::each_ascending;
-use super::reading::meters_in;
-use super::{GroupKind, GroupName, ItemHash, Miss, Misses, Partition, Partitioning, Version};
+use crate::reading::meters_in;
+use crate::{GroupKind, GroupName, ItemHash, Miss, Misses, Partition, Partitioning, Version};
 
 /// Hashes of items. One hash is stored inline, without an allocation, because a tenant often has
 /// only one item in a batch.
@@ -175,7 +175,7 @@ impl GroupedItems {
 
     /// Merges the items of `posts`. Also returns which items belong to which post. Merging copies
     /// the items, which briefly doubles their memory; the batch size limit bounds that.
-    pub(super) fn merge(mut posts: impl ExactSizeIterator<Item = Self>) -> (Self, Shares) {
+    pub(crate) fn merge(mut posts: impl ExactSizeIterator<Item = Self>) -> (Self, Shares) {
         let mut shares = Shares {
             posts: posts.len(),
             runs: Vec::new(),
@@ -272,7 +272,7 @@ impl Marks {
 pub struct NewItems {
     /// The number of new items.
     pub count: u64,
-    /// Which items are new, if the batch [has items of several posts](super::Batch::unmarked).
+    /// Which items are new, if the batch [has items of several posts](crate::Batch::unmarked).
     pub marks: Marks,
     /// The readings that may not count as they were sent, by their indexes in the batch, ascending.
     pub misses: Vec<(usize, Miss)>,

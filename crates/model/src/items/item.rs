@@ -11,7 +11,7 @@ use std::ops::Deref;
 
 use thiserror::Error;
 
-use super::{GroupName, Quarter};
+use crate::{GroupName, Quarter};
 
 /// The maximum number of characters (Unicode scalar values) in an item's id.
 pub const ITEM_ID_CHARS_MAX: usize = 512;

@@ -11,8 +11,8 @@ use hashbrown::HashMap;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-use super::group_name::tenant_of;
-use super::{GroupName, ItemHash};
+use crate::items::group_name::tenant_of;
+use crate::{GroupName, ItemHash};
 
 /// The maximum number of partitions of a cluster.
 pub const PARTITIONS_MAX: u16 = 1024;

@@ -11,7 +11,7 @@ use serde::{Serialize, Serializer};
 use smallvec::SmallVec;
 use thiserror::Error;
 
-use super::{Epoch, Fields, Malformed, Partition, Requirement, Sequence, is_sequence};
+use crate::{Epoch, Fields, Malformed, Partition, Requirement, Sequence, is_sequence};
 
 const VERSION: u8 = 1;
 const HEADER_BYTES: usize = 1 + 16;

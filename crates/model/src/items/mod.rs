@@ -1,0 +1,11 @@
+//! Items and their keys: how ids are hashed, and how keys are grouped and named.
+//!
+//! Invariant: an id has the same hash and the same group in every release.
+
+pub(crate) mod group_name;
+pub(crate) mod grouped_items;
+pub(crate) mod grouper;
+pub(crate) mod id_hasher;
+pub(crate) mod item;
+pub(crate) mod name_order;
+pub(crate) mod quarter;
