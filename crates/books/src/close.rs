@@ -21,17 +21,18 @@ use jiff::Timestamp;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
-use crate::accounts::{self, Account, Accounts, Balances};
+use crate::bill::accounts::{self, Account, Accounts, Balances};
+use crate::checks::omissions::Omissions;
+use crate::checks::{meter_checks, neighbours};
+use crate::compare::survey::{Survey, Task};
+use crate::compare::tenant::{Outcome, Run, Tenant};
 use crate::error::{At, Error, LOSSES_MAX, NO_BILLED_METER};
 use crate::folder::{self, Closing, Unfinished};
-use crate::manifest::Manifest;
-use crate::omissions::Omissions;
-use crate::periods::Periods;
-use crate::plan::{Plan, Request};
+use crate::format::manifest::Manifest;
+use crate::schedule::expiry;
+use crate::schedule::periods::Periods;
+use crate::schedule::plan::{Plan, Request};
 use crate::service::{Names, PARALLEL_MAX, Service};
-use crate::survey::{Survey, Task};
-use crate::tenant::{Outcome, Run, Tenant};
-use crate::{expiry, meter_checks, neighbours};
 
 /// How many tenants may be buffered while an earlier, large tenant is still being closed.
 const AHEAD_MAX: usize = 64;

@@ -11,12 +11,12 @@ use data_encoding::HEXLOWER;
 use ring::digest::{Context, SHA256};
 use tempfile::TempDir;
 
-use crate::draft::Draft;
-use crate::entries::Header;
+use crate::bill::draft::Draft;
 use crate::error::{At, Error};
-use crate::index;
-use crate::manifest::{Manifest, sha256};
-use crate::totals::{self, Total};
+use crate::format::entries::Header;
+use crate::format::index;
+use crate::format::manifest::{Manifest, sha256};
+use crate::format::totals::{self, Total};
 
 pub(crate) const ENTRIES: &str = "entries.ndjson.gz";
 const TOTALS: &str = "totals.ndjson";

@@ -8,40 +8,24 @@
 //! `index`. For each `tenant` that differs, a `search` finds the periods to list. `diff` matches
 //! the list with what is billed, a `tally` computes the totals, and a `draft` buffers the output.
 
-mod accounts;
-mod charge;
+mod bill;
+mod checks;
 mod close;
-mod diff;
-mod draft;
-mod entries;
+mod compare;
 mod error;
-mod expiry;
 mod folder;
-mod index;
-mod losses;
-mod manifest;
-mod meter_checks;
-mod neighbours;
-mod omissions;
-mod periods;
-mod plan;
-mod reservations;
-mod scan;
-mod search;
+mod format;
+mod schedule;
 mod service;
 mod sort;
-mod survey;
-mod tally;
-mod tenant;
-mod totals;
 
-pub use charge::Charge;
 pub use close::{Event, Options, close};
 pub use error::Error;
 pub use folder::Closing;
-pub use manifest::{Manifest, Period, Tenants};
-pub use plan::Request;
-pub use totals::Total;
+pub use format::charge::Charge;
+pub use format::manifest::{Manifest, Period, Tenants};
+pub use format::totals::Total;
+pub use schedule::plan::Request;
 
 /// Reads bytes as each format of a closing, for the fuzz target.
 #[doc(hidden)]
@@ -49,18 +33,18 @@ pub fn fuzz(bytes: &[u8]) {
     if let Ok(manifest) = Manifest::decode(bytes) {
         assert_eq!(Manifest::decode(&manifest.encode()), Ok(manifest));
     }
-    if let Ok(line) = entries::Line::decode(bytes) {
-        let slow = entries::Line::deserialize(&String::from_utf8_lossy(bytes));
+    if let Ok(line) = format::entries::Line::decode(bytes) {
+        let slow = format::entries::Line::deserialize(&String::from_utf8_lossy(bytes));
         assert_eq!(slow.as_ref(), Ok(&line));
         let mut again = Vec::new();
         line.encode("t", &mut again);
-        assert_eq!(entries::Line::decode(&again), Ok(line));
+        assert_eq!(format::entries::Line::decode(&again), Ok(line));
     }
-    if let Ok(record) = serde_json::from_slice::<index::Record>(bytes) {
+    if let Ok(record) = serde_json::from_slice::<format::index::Record>(bytes) {
         let mut again = Vec::new();
         let _ = record.write(&mut again);
         assert_eq!(serde_json::from_slice(&again).ok(), Some(record));
     }
-    let _ = accounts::Account::read(bytes.to_vec(), &(0..2));
-    let _ = entries::index(std::io::Cursor::new(bytes), |_| {});
+    let _ = bill::accounts::Account::read(bytes.to_vec(), &(0..2));
+    let _ = format::entries::index(std::io::Cursor::new(bytes), |_| {});
 }

@@ -14,7 +14,7 @@ use headcount_model::{Aggregate, Decimal};
 use jiff::Timestamp;
 
 use crate::error::Error;
-use crate::manifest::Tenants;
+use crate::format::manifest::Tenants;
 
 /// How many tenants or totals are read concurrently.
 pub(crate) const PARALLEL_MAX: usize = 4;

@@ -26,7 +26,7 @@ use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use smallvec::SmallVec;
 
-use crate::scan::plain_line;
+use super::scan::plain_line;
 
 /// The uncompressed size at which a block is full.
 pub(crate) const BLOCK_BYTES: usize = 1 << 20;

@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 
 use headcount_model::{Decimal, Digest};
 
-use crate::charge::{Charge, Measure};
-use crate::draft::Draft;
-use crate::index::Record;
-use crate::periods::Periods;
-use crate::reservations::OPEN_DIMENSION;
+use crate::bill::draft::Draft;
+use crate::bill::reservations::OPEN_DIMENSION;
+use crate::format::charge::{Charge, Measure};
+use crate::format::index::Record;
+use crate::schedule::periods::Periods;
 
 /// The maximum number of tenants that a warning names.
 const NAMED_TENANTS_MAX: usize = 20;

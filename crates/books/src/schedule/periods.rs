@@ -8,7 +8,7 @@ use std::ops::{Index, Range};
 
 use headcount_model::Digest;
 
-use crate::manifest::{Manifest, Period, instant};
+use crate::format::manifest::{Manifest, Period, instant};
 
 /// One of the reads that add up to a meter's digest.
 pub(crate) struct Term {

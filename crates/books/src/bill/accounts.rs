@@ -16,9 +16,9 @@ use headcount_model::{Decimal, Digest, ItemHash};
 use serde::Deserialize;
 
 use crate::error::{At, Error};
-use crate::index::{Digests, Record};
-use crate::manifest::Manifest;
-use crate::periods::Periods;
+use crate::format::index::{Digests, Record};
+use crate::format::manifest::Manifest;
+use crate::schedule::periods::Periods;
 use crate::sort::{SORT_BYTES_MAX, Sorted, Sorter};
 
 /// A tenant's digests, summed over its open periods.

@@ -7,11 +7,11 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use headcount_model::plural::agree;
 use headcount_model::{Aggregate, Decimal};
 
-use crate::charge::{Charge, Measure};
+use crate::bill::reservations::OPEN_DIMENSION;
 use crate::error::Error;
-use crate::manifest::{Manifest, Period, Tenants};
-use crate::periods::Periods;
-use crate::reservations::OPEN_DIMENSION;
+use crate::format::charge::{Charge, Measure};
+use crate::format::manifest::{Manifest, Period, Tenants};
+use crate::schedule::periods::Periods;
 use crate::service::{Names, PARALLEL_MAX, Question, Service};
 
 /// The maximum number of unbilled meters to check. Each costs a read of all tenants' totals.

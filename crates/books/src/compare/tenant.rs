@@ -15,21 +15,21 @@ use headcount_client::{ClientError, ReadingsPage};
 use headcount_model::{Aggregate, Digest};
 use tokio::runtime::Handle;
 
-use crate::accounts::{Account, Booked};
-use crate::diff::{Change, Diff, Origin, matched_by_content};
-use crate::draft::{Draft, PeriodDraft};
-use crate::entries::{self, Line};
+use super::search::changed_periods;
+use super::survey::Task;
+use crate::bill::accounts::{Account, Booked};
+use crate::bill::diff::{Change, Diff, Origin, matched_by_content};
+use crate::bill::draft::{Draft, PeriodDraft};
+use crate::bill::losses::{id_to_look_up, is_back, judge, remedy};
+use crate::bill::tally::Tally;
 use crate::error::{At, Error, LOSSES_MAX};
 use crate::folder::{Closing, ENTRIES};
-use crate::index::Digests;
-use crate::losses::{id_to_look_up, is_back, judge, remedy};
-use crate::manifest::Tenants;
-use crate::periods::Periods;
-use crate::search::changed_periods;
+use crate::format::entries::{self, Line};
+use crate::format::index::Digests;
+use crate::format::manifest::Tenants;
+use crate::schedule::periods::Periods;
 use crate::service::{Question, Service};
 use crate::sort::SORT_BYTES_MAX;
-use crate::survey::Task;
-use crate::tally::Tally;
 
 /// The maximum number of attempts to read a tenant that keeps changing.
 const ATTEMPTS_MAX: usize = 3;

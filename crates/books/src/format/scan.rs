@@ -6,7 +6,7 @@
 use headcount_model::{DIMENSIONS_MAX, Decimal, Version};
 use smallvec::SmallVec;
 
-use crate::entries::{Line, time_ms};
+use super::entries::{Line, time_ms};
 
 /// Decodes a line, unless the line is unusual or invalid.
 pub(crate) fn plain_line(json: &str) -> Option<Line> {

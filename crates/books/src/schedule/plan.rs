@@ -8,8 +8,8 @@ use headcount_model::DIMENSIONS_MAX;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-use crate::charge::Charge;
-use crate::manifest::{Manifest, Period, Tenants, VERSION, VERSION_WITH_STOPS, instant};
+use crate::format::charge::Charge;
+use crate::format::manifest::{Manifest, Period, Tenants, VERSION, VERSION_WITH_STOPS, instant};
 
 /// The maximum number of meters in a period, which is the limit of a list request.
 const METERS_MAX: usize = 256;
@@ -262,7 +262,7 @@ impl Request {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::manifest::tests::manifest;
+    use crate::format::manifest::tests::manifest;
 
     fn plan(change: impl Fn(&mut Request)) -> Result<Plan, String> {
         let may = manifest("2025-05-01T00:00:00+02:00", "2025-06-01T00:00:00+02:00");

@@ -14,7 +14,7 @@ use std::path::Path;
 
 use headcount_model::{Version, VersionParts};
 
-use crate::entries::Line;
+use crate::format::entries::Line;
 use crate::sort::Sorter;
 
 /// The memory of an id's hash in a set that has just grown.

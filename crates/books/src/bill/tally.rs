@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, HashSet};
 
 use headcount_model::{Decimal, Digest, EntryHasher, ItemHash, Labels};
 
-use crate::accounts::Booked;
-use crate::charge::Measure;
-use crate::diff::{Change, Effect};
-use crate::index::Record;
-use crate::manifest::Period;
-use crate::reservations;
-use crate::totals::{Group, Total};
+use super::accounts::Booked;
+use super::diff::{Change, Effect};
+use super::reservations;
+use crate::format::charge::Measure;
+use crate::format::index::Record;
+use crate::format::manifest::Period;
+use crate::format::totals::{Group, Total};
 
 /// Ends each dimension in the key of a group. No dimension has this character.
 const END: char = '\0';

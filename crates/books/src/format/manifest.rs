@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
-use crate::charge::Charge;
+use super::charge::Charge;
 
 /// The format of a folder that has never stopped a meter. Version 2 adds the index, measures and
 /// final periods.

@@ -10,11 +10,11 @@ use std::ops::Range;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use headcount_model::Aggregate;
 
-use crate::accounts::{Balance, Balances};
+use crate::bill::accounts::{Balance, Balances};
 use crate::error::Error;
-use crate::index::Digests;
-use crate::manifest::Tenants;
-use crate::periods::Periods;
+use crate::format::index::Digests;
+use crate::format::manifest::Tenants;
+use crate::schedule::periods::Periods;
 use crate::service::{PARALLEL_MAX, Question, Service, is_unsupported};
 
 /// The service's digests for one tenant.

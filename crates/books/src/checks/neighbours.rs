@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use crate::folder;
-use crate::manifest::{Period, Tenants, instant};
+use crate::format::manifest::{Period, Tenants, instant};
 
 fn neighbours(folder: &Path) -> impl Iterator<Item = PathBuf> {
     let inside = folder

@@ -9,8 +9,8 @@ use std::collections::HashSet;
 use headcount_client::{MeterValue, ReadingLookup};
 use headcount_model::{Decimal, ItemHash, Version};
 
-use crate::diff::{Change, Doubt, rank};
-use crate::entries::{Line, time_ms};
+use super::diff::{Change, Doubt, rank};
+use crate::format::entries::{Line, time_ms};
 
 /// The id to look up if a billed reading is no longer listed. The reading may have been voided, or
 /// moved to a period that was not listed.

@@ -8,12 +8,12 @@ use std::path::Path;
 use headcount_model::ItemHash;
 use tempfile::SpooledTempFile;
 
-use crate::accounts::Booked;
-use crate::diff::Doubt;
-use crate::entries::{BLOCK_BYTES, Header, Line};
-use crate::index::Record;
-use crate::reservations;
-use crate::tally::Tally;
+use super::accounts::Booked;
+use super::diff::Doubt;
+use super::reservations;
+use super::tally::Tally;
+use crate::format::entries::{BLOCK_BYTES, Header, Line};
+use crate::format::index::Record;
 
 /// Larger drafts spill to disk.
 const MEMORY_BYTES_MAX: usize = 256 << 10;

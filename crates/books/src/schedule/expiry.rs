@@ -5,9 +5,9 @@
 
 use jiff::Timestamp;
 
+use super::periods::Periods;
 use crate::error::Error;
-use crate::manifest::{Manifest, instant};
-use crate::periods::Periods;
+use crate::format::manifest::{Manifest, instant};
 
 /// Removes the expired periods from the open periods. Returns a warning if any was open.
 pub(crate) fn skip_expired(

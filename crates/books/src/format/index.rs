@@ -15,7 +15,7 @@ use std::path::Path;
 use headcount_model::{Decimal, Digest, EntryHasher, ItemHash};
 use serde::{Deserialize, Serialize};
 
-use crate::entries::{self, Indexed};
+use super::entries::{self, Indexed};
 
 /// A digest for each meter. Digests of 0 are left out, so that equal contents compare equal.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,0 +1,10 @@
+//! Computes what a closing bills one tenant, from the tenant's list and the earlier closings.
+//!
+//! Invariant: nothing here asks the service.
+
+pub(crate) mod accounts;
+pub(crate) mod diff;
+pub(crate) mod draft;
+pub(crate) mod losses;
+pub(crate) mod reservations;
+pub(crate) mod tally;

@@ -1,0 +1,10 @@
+//! The files of a closing, and their encodings.
+//!
+//! Invariant: whatever a release has written into these files stays readable.
+
+pub(crate) mod charge;
+pub(crate) mod entries;
+pub(crate) mod index;
+pub(crate) mod manifest;
+pub(crate) mod scan;
+pub(crate) mod totals;
