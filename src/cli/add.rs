@@ -10,9 +10,9 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use thiserror::Error;
 
-use super::print::{print, print_json};
-use super::retry::{Retry, RetryArgs, remedy, warn};
-use super::target::Target;
+use super::client::retry::{Retry, RetryArgs, remedy, warn};
+use super::client::target::Target;
+use super::output::print::{print, print_json};
 use super::{KeyArgs, UrlArgs};
 use headcount_calendar::{Numbers, TimeError, event_quarter, parse_instant};
 use headcount_client::{ClientError, PublicClient};

@@ -17,8 +17,8 @@ use tempfile::TempDir;
 use thiserror::Error;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::print::print;
-use super::retry::{Retry, RetryArgs};
+use super::client::retry::{Retry, RetryArgs};
+use super::output::print::print;
 use crate::config::{ServeArgs, address};
 use headcount_client::{ClientError, PublicClient};
 use headcount_net::SocketAddress;

@@ -9,63 +9,48 @@
 )]
 
 mod add;
-mod backup;
-mod client_args;
+mod admin;
+mod client;
 mod close;
-mod command;
+mod counts;
 mod demo;
-mod doubts;
-mod error_format;
-mod export;
-mod help;
-mod keys;
-mod listing;
 mod load;
-mod manuals;
-mod meter_hint;
-mod operator;
-mod operator_args;
-mod paths;
+mod output;
+mod parser;
 mod placement;
-mod print;
-mod queries;
 mod readings;
-mod repartition;
-mod retry;
-mod salvage;
 mod spend;
-mod status;
-mod table;
 mod taking_back;
-mod target;
 mod usage;
 
 pub use add::{AddArgs, AddError, add};
-pub use backup::{backup, restore};
-pub use client_args::*;
-pub use close::{CloseArgs, CloseError, close};
-pub use command::*;
-pub use demo::DemoArgs;
-pub(crate) use demo::{Demo, DemoError};
-pub(crate) use error_format::EXIT_USAGE;
-pub use error_format::ErrorFormat;
-pub use export::{ExportArgs, ExportFormat, ListArgs, ListError, TenantsArgs, export, tenants};
-pub use keys::{KeyCommand, key};
-pub use load::{AsPosted, LoadArgs, load};
-pub use manuals::{CompletionsArgs, ManArgs, completions, man};
-pub use operator::{
+pub use admin::backup::{backup, restore};
+pub use admin::keys::{KeyCommand, key};
+pub use admin::operator::{
     OperatorError, accept_loss, remake_queue, remove_counter, seal_cluster, skip_poison,
 };
-pub use operator_args::*;
+pub use admin::operator_args::*;
+pub use admin::repartition::repartition;
+pub use admin::salvage::salvage;
+pub use admin::status::status;
+pub use client::client_args::*;
+pub use client::retry::RetryArgs;
+pub use close::{CloseArgs, CloseError, close};
+pub use counts::export::{
+    ExportArgs, ExportFormat, ListArgs, ListError, TenantsArgs, export, tenants,
+};
+pub use counts::queries::{count, health, verify};
+pub use demo::DemoArgs;
+pub(crate) use demo::{Demo, DemoError};
+pub use load::{AsPosted, LoadArgs, load};
+pub(crate) use output::error_format::EXIT_USAGE;
+pub use output::error_format::ErrorFormat;
+pub use output::print::print;
+pub use parser::command::*;
+pub use parser::manuals::{CompletionsArgs, ManArgs, completions, man};
 pub use placement::{PlacementCommand, placement};
-pub use print::print;
-pub use queries::{count, health, verify};
 pub use readings::{ReadingsArgs, ReadingsError, ReadingsFormat, readings};
-pub use repartition::repartition;
-pub use retry::RetryArgs;
-pub use salvage::salvage;
 pub use spend::{SpendArgs, spend};
-pub use status::status;
 pub use taking_back::*;
 pub use usage::{CohortsArgs, PeriodArgs, UsageArgs, UsageError, ZoneGiven, cohorts, usage};
 
@@ -107,10 +92,10 @@ pub(crate) fn with_command(mut args: Vec<OsString>) -> Vec<OsString> {
 }
 
 fn command_of(sources: &Sources, format: ErrorFormat) -> Result<Command, String> {
-    let mut parser = help::laid_out(sources.layer(CommandLine::command()));
+    let mut parser = parser::help::laid_out(sources.layer(CommandLine::command()));
     let matches = parser.try_get_matches_from_mut(sources.args());
     if let Ok(matches) = &matches {
-        paths::refuse_urls(&parser, matches, sources)?;
+        parser::paths::refuse_urls(&parser, matches, sources)?;
     }
     let parsed = matches.and_then(|matches| CommandLine::from_arg_matches(&matches));
     match (parsed, sources.fault()) {
@@ -142,7 +127,7 @@ fn rejected(mut error: clap::Error, format: ErrorFormat) -> String {
         let text = error.render().to_string();
         // The error repeats arguments, also in its tips, and clap would print them as they are.
         if crate::telemetry::terminal::shown_on(&std::io::stderr(), &text) != text {
-            print::print_aside(text.trim_end());
+            output::print::print_aside(text.trim_end());
             std::process::exit(error.exit_code());
         }
         error.exit();
@@ -151,6 +136,3 @@ fn rejected(mut error: clap::Error, format: ErrorFormat) -> String {
     let first = text.lines().next().unwrap_or_default();
     first.trim_start_matches("error: ").to_owned()
 }
-
-#[cfg(test)]
-mod settings_tests;

@@ -6,7 +6,7 @@ import { h } from "./dom.js";
 const SAVE_MS = 60_000;
 
 /**
- * A text as a field of CSV that no spreadsheet computes, by the rules of `csv_field` in src/cli/listing.rs.
+ * A text as a field of CSV that no spreadsheet computes, by the rules of `csv_field` in the crate `model`.
  * @param {string} text
  */
 export function csvField(text) {

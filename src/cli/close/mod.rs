@@ -13,7 +13,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use thiserror::Error;
 
 pub use self::args::CloseArgs;
-use super::retry::{remedy, warn};
+use super::client::retry::{remedy, warn};
 
 /// Why a period was not closed.
 #[derive(Debug, Error)]

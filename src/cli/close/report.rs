@@ -8,10 +8,10 @@ use std::io::IsTerminal;
 use headcount_books::{Closing, Error, Manifest, Total};
 use headcount_model::Decimal;
 
-use crate::cli::listing::visible;
-use crate::cli::meter_hint::names;
-use crate::cli::print::print;
-use crate::cli::retry::warn;
+use crate::cli::client::meter_hint::names;
+use crate::cli::client::retry::warn;
+use crate::cli::counts::listing::visible;
+use crate::cli::output::print::print;
 use crate::cli::usage::{date, with_commas};
 
 /// Size of the output buffer.

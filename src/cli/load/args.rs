@@ -16,7 +16,7 @@ use headcount_units::{time, whole};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-use crate::cli::target::Target;
+use crate::cli::client::target::Target;
 use crate::cli::{KeyArgs, UrlArgs};
 
 const COLUMNS: &str = "Columns";

@@ -11,7 +11,7 @@ use headcount_import::{NamedColumn, Reading};
 use headcount_model::Horizon;
 use serde::Deserialize;
 
-use crate::cli::target::Target;
+use crate::cli::client::target::Target;
 
 /// A batch of items from a file, ready to be posted.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -16,7 +16,7 @@ use super::Load;
 use super::batch::{SourceBatch, write_item, write_reading};
 use super::overlaps::Overlaps;
 use super::summary::TimeRange;
-use crate::cli::target::Target;
+use crate::cli::client::target::Target;
 
 /// Size in bytes at which a batch is full, far below the service's limit on request bodies.
 const BATCH_BYTES_MAX: usize = 2 * 1024 * 1024;

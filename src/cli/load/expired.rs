@@ -13,7 +13,7 @@ use tokio::sync::OnceCell;
 
 use super::batch::SourceBatch;
 use super::summary::{Total, Totals};
-use crate::cli::status::in_time;
+use crate::cli::admin::status::in_time;
 
 /// An acknowledged batch that may have expired rows.
 struct Unchecked {

@@ -12,7 +12,7 @@ use super::batch::SourceBatch;
 use super::report::SHOWN_ROWS_MAX;
 use super::step::{ItemErrors, Step, TOO_LARGE, indexes, step};
 use super::{Load, LoadError};
-use crate::cli::target::Target;
+use crate::cli::client::target::Target;
 use headcount_client::{ClientError, FailedPost, PostOutcome, PublicClient, Retries};
 use headcount_model::plural::counted;
 use indicatif::HumanCount;

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::LoadArgs;
-use crate::cli::print::{print, print_error, print_json_error};
+use crate::cli::output::print::{print, print_error, print_json_error};
 use crate::telemetry::terminal::shown_on;
 
 /// Rejected rows of one kind that get a line of their own.

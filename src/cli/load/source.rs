@@ -16,7 +16,7 @@ use super::cutter::Cutter;
 use super::files::{Argument, Named};
 use super::input::Polled;
 use super::{Load, survey, voids};
-use crate::cli::target::Target;
+use crate::cli::client::target::Target;
 
 /// The reason why a file can't be read to its end.
 #[derive(Debug, Error)]

@@ -15,7 +15,7 @@ use serde::Serialize;
 use super::amounts::AmountsSummary;
 use super::misses::Compared;
 use super::{Load, LoadError};
-use crate::cli::target::Target;
+use crate::cli::client::target::Target;
 
 /// A number that the reader and the poster share.
 #[derive(Default)]

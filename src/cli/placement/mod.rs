@@ -16,9 +16,9 @@ use std::time::Duration;
 
 use indicatif::{HumanCount, ProgressBar, ProgressStyle};
 
-use super::operator::{OperatorError, confirm};
-use super::print::{print, print_json};
-use super::status::{in_time, is_silent};
+use super::admin::operator::{OperatorError, confirm};
+use super::admin::status::{in_time, is_silent};
+use super::output::print::{print, print_json};
 use crate::config::DivisionArgs;
 use crate::node::{self, NodeError};
 use args::{ChangeArgs, ChangeOptions, ProgressArgs};

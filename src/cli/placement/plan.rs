@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use crate::cli::table::table;
+use crate::cli::output::table::table;
 use crate::config::DivisionArgs;
 use crate::node;
 use headcount_model::{CounterChange, CounterName, Partition};

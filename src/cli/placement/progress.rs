@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::plan::{Plan, PlannedReplica};
-use crate::cli::status::is_silent;
+use crate::cli::admin::status::is_silent;
 use headcount_client::CounterStatus;
 use headcount_model::plural::agree;
 use headcount_model::{CounterChange, CounterName};

@@ -10,7 +10,7 @@ use headcount_client::{ClientError, ListedReading, ReadingsPage};
 use jiff::Timestamp;
 
 use super::args::ReadingsFormat;
-use crate::cli::listing::{csv_field, visible};
+use crate::cli::counts::listing::{csv_field, visible};
 
 const CSV_HEADER: &str = "tenant,id,time,revision,meter,value,dimensions\n";
 const TABLE_HEADER: [&str; 6] = ["tenant", "time", "id", "revision", "values", "dimensions"];

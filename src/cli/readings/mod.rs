@@ -20,10 +20,10 @@ use thiserror::Error;
 pub use self::args::{ReadingsArgs, ReadingsFormat};
 use self::layout::Layout;
 use self::pages::{ListReader, Pages};
-use super::export::{progress_bar, read_page};
-use super::meter_hint::names;
-use super::print::print;
-use super::retry::{period_error, warn};
+use super::client::meter_hint::names;
+use super::client::retry::{period_error, warn};
+use super::counts::export::{progress_bar, read_page};
+use super::output::print::print;
 use super::usage::{ERASED_READINGS, NO_TENANTS, unknown_name};
 
 /// Why a list of readings failed, or is incomplete or inexact.

@@ -10,7 +10,7 @@ use headcount_client::{ClientError, PublicClient, ReadingsPage, ReadingsRequest}
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use crate::cli::retry::{Retry, RetryArgs};
+use crate::cli::client::retry::{Retry, RetryArgs};
 
 /// Lists that are read at once. Many tenants may have no readings, and cost only a round trip.
 const LISTS_AHEAD_MAX: usize = 8;

@@ -6,10 +6,10 @@ mod args;
 
 use serde_json::json;
 
-use super::error_format::{EXIT_USAGE, ErrorFormat};
-use super::print::{print, print_json};
-use super::retry::remedy;
-use super::table::table;
+use super::client::retry::remedy;
+use super::output::error_format::{EXIT_USAGE, ErrorFormat};
+use super::output::print::{print, print_json};
+use super::output::table::table;
 use headcount_client::{Client, ClientError, Options, SpendOutcome};
 
 pub use args::SpendArgs;

@@ -12,11 +12,11 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use indicatif::HumanCount;
 use thiserror::Error;
 
-use crate::cli::listing::visible;
-use crate::cli::operator::confirm;
-use crate::cli::print::{print, print_error};
-use crate::cli::retry::{RetryArgs, remedy, retried};
-use crate::cli::table::table;
+use crate::cli::admin::operator::confirm;
+use crate::cli::client::retry::{RetryArgs, remedy, retried};
+use crate::cli::counts::listing::visible;
+use crate::cli::output::print::{print, print_error};
+use crate::cli::output::table::table;
 use crate::cli::{KeyArgs, UrlArgs};
 use headcount_client::{
     ClientError, CountsRequest, ErasurePreview, PublicClient, TenantCount, TenantsRequest,

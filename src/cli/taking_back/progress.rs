@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use indicatif::ProgressBar;
 use parking_lot::Mutex;
 
-use crate::cli::print::print_error;
+use crate::cli::output::print::print_error;
 
 /// Interval between lines of progress without a terminal.
 const NOTICE_EVERY: Duration = Duration::from_secs(10);

@@ -9,8 +9,8 @@ use clap::Args;
 use thiserror::Error;
 
 use super::progress::Progress;
-use crate::cli::print::{print, print_error};
-use crate::cli::retry::{RetryArgs, remedy, retried};
+use crate::cli::client::retry::{RetryArgs, remedy, retried};
+use crate::cli::output::print::{print, print_error};
 use crate::cli::{KeyArgs, UrlArgs};
 use headcount_client::{ClientError, CounterPurge, PublicClient};
 use headcount_model::plural::{agree, counted};

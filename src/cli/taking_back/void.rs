@@ -11,11 +11,11 @@ use serde_json::json;
 use thiserror::Error;
 
 use crate::cli::add::{REQUEST_ITEMS_MAX, post, with_reason};
-use crate::cli::doubts::Doubt;
+use crate::cli::client::doubts::Doubt;
+use crate::cli::client::retry::{RetryArgs, remedy, warn};
+use crate::cli::client::target::Target;
 use crate::cli::load::{LoadArgs, LoadError, post_files};
-use crate::cli::print::{print, print_json};
-use crate::cli::retry::{RetryArgs, remedy, warn};
-use crate::cli::target::Target;
+use crate::cli::output::print::{print, print_json};
 use headcount_client::{ClientError, PublicClient};
 use headcount_model::plural::agree;
 use headcount_model::{NameError, TenantName, check_item_id};

@@ -14,7 +14,7 @@ use jiff::{SignedDuration, Timestamp};
 use super::args::PeriodArgs;
 use super::cohorts::CohortsArgs;
 use super::table::{date, in_steps, span};
-use crate::cli::listing::visible;
+use crate::cli::counts::listing::visible;
 
 const PARTIAL: &str = "* in a bucket that is not over, or that --to cuts short";
 

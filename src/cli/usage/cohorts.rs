@@ -15,10 +15,10 @@ use super::args::{PeriodArgs, steps};
 use super::cohort_table::Triangle;
 use super::ids::ERASED;
 use super::pager::verdict;
-use crate::cli::listing::{csv_field, visible};
-use crate::cli::meter_hint::MeterHint;
-use crate::cli::print::print;
-use crate::cli::retry::{retried, warn};
+use crate::cli::client::meter_hint::MeterHint;
+use crate::cli::client::retry::{retried, warn};
+use crate::cli::counts::listing::{csv_field, visible};
+use crate::cli::output::print::print;
 use crate::cli::{KeyArgs, RetryArgs, UrlArgs};
 
 /// A row for each count, so that the columns do not depend on the period.

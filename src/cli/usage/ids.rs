@@ -9,7 +9,7 @@ use super::args::{UsageArgs, UsageFormat};
 use super::layout;
 use super::output::Output;
 use super::pager::{PageText, Report};
-use crate::cli::meter_hint::MeterHint;
+use crate::cli::client::meter_hint::MeterHint;
 
 const NO_EVENTS: &str = "there are no such events in this period";
 /// Advice for a user who has posted only items.

@@ -15,7 +15,7 @@ use super::meter_layout::MeterLayout;
 use super::output::Output;
 use super::pager::{PageText, Report};
 use super::{UsageArgs, UsageError};
-use crate::cli::meter_hint::names;
+use crate::cli::client::meter_hint::names;
 
 pub(in crate::cli) const NO_TENANTS: &str = "no tenant has such readings; with a tenant, this \
     command names its meters if it lacks this one";

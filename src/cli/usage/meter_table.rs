@@ -8,7 +8,7 @@ use headcount_model::Aggregate;
 
 use super::args::UsageArgs;
 use super::table::{aligned, bar, date, span};
-use crate::cli::listing::visible;
+use crate::cli::counts::listing::visible;
 
 /// The resolution of a bar's length, relative to the largest amount.
 const SCALE: u32 = 1_000_000;

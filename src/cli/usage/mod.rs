@@ -30,8 +30,8 @@ pub(super) use self::meter_table::with_commas;
 use self::pager::print_pages;
 pub(super) use self::pager::read_shrinking;
 pub(super) use self::table::date;
-use super::export::progress_bar;
-use super::retry::period_error;
+use super::client::retry::period_error;
+use super::counts::export::progress_bar;
 
 /// Why a usage report failed, or is incomplete or inexact.
 #[derive(Debug, Error)]

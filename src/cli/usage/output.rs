@@ -8,7 +8,7 @@ use std::io::IsTerminal;
 use serde::Serialize;
 
 use super::args::{UsageArgs, UsageFormat};
-use crate::cli::listing::{csv_field, visible};
+use crate::cli::counts::listing::{csv_field, visible};
 
 /// The state of the printed list.
 pub(super) struct Output {

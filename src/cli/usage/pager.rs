@@ -10,8 +10,8 @@ use indicatif::ProgressBar;
 
 use super::output::Output;
 use super::{UsageArgs, UsageError};
-use crate::cli::print::print;
-use crate::cli::retry::{Retry, RetryArgs, warn};
+use crate::cli::client::retry::{Retry, RetryArgs, warn};
+use crate::cli::output::print::print;
 
 /// The factor by which the page size shrinks when a scan is too large.
 const PAGE_DIVISOR: usize = 10;

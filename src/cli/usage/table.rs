@@ -9,7 +9,7 @@ use headcount_client::{TenantUsage, UsagePage};
 use headcount_model::plural::counted;
 use indicatif::HumanCount;
 
-use crate::cli::listing::visible;
+use crate::cli::counts::listing::visible;
 
 /// Columns of the longest bar.
 const BAR_COLUMNS: u128 = 40;

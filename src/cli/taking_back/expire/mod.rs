@@ -23,9 +23,9 @@ use self::plan::Plan;
 use self::survey::survey;
 use super::progress::Progress;
 use super::purge::{Purge, PurgeError, purge_all};
-use crate::cli::operator::confirm;
-use crate::cli::print::{print, print_aside, print_error, print_json};
-use crate::cli::retry::{RetryArgs, remedy, retried, warn};
+use crate::cli::admin::operator::confirm;
+use crate::cli::client::retry::{RetryArgs, remedy, retried, warn};
+use crate::cli::output::print::{print, print_aside, print_error, print_json};
 use crate::cli::{KeyArgs, UrlArgs};
 
 /// The arguments of `headcount expire`.

@@ -10,7 +10,7 @@ use headcount_model::Decimal;
 use jiff::Timestamp;
 
 use super::{ExpireArgs, ExpireError};
-use crate::cli::retry::warn;
+use crate::cli::client::retry::warn;
 use crate::cli::taking_back::progress::Progress;
 use crate::cli::usage::read_shrinking;
 

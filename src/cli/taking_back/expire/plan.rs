@@ -8,8 +8,8 @@ use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 
 use super::carry::{NAMED_BALANCES_MAX, NamedBalance, Wallets};
-use crate::cli::listing::visible;
-use crate::cli::table::table;
+use crate::cli::counts::listing::visible;
+use crate::cli::output::table::table;
 use crate::cli::usage::with_commas;
 
 const CONSEQUENCES: &str = "\

@@ -11,7 +11,7 @@ use super::ExpireError;
 use super::carry::{Wallets, check_flags};
 use super::pages::{END_OF_TIME, Service, request};
 use super::plan::{Amounts, MeterSplit};
-use crate::cli::retry::{retried, warn};
+use crate::cli::client::retry::{retried, warn};
 
 /// Meters that are read at once.
 const METERS_AT_ONCE_MAX: usize = 4;

@@ -11,8 +11,8 @@ use jiff::Timestamp;
 use super::super::ExpireError;
 use super::super::pages::Service;
 use super::pairs::{Change, Step};
-use crate::cli::print::print_error;
-use crate::cli::retry::{Retry, retried};
+use crate::cli::client::retry::{Retry, retried};
+use crate::cli::output::print::print_error;
 
 /// Keeps the URL of a lookup below the 8 KiB that many proxies allow.
 const LOOKUP_IDS_MAX: usize = 48;

@@ -21,7 +21,7 @@ pub struct UrlArgs {
 
 impl UrlArgs {
     /// The URL, unless a command without `--url` would use it anyway.
-    pub(super) fn explicit_url(&self) -> Option<&str> {
+    pub(crate) fn explicit_url(&self) -> Option<&str> {
         let implied = std::env::var("HEADCOUNT_URL").unwrap_or_else(|_| default_url());
         (self.url != implied).then_some(self.url.as_str())
     }

@@ -9,7 +9,7 @@ use headcount_client::{MeterNames, PublicClient, ReadError, UsageRequest};
 use headcount_model::plural::agree;
 use headcount_model::shell_word;
 
-use super::UrlArgs;
+use crate::cli::UrlArgs;
 
 /// The longest time by which the lookups for a hint delay the end of a command.
 const WAIT_MAX: Duration = Duration::from_secs(2);
@@ -19,14 +19,14 @@ const LOOKUPS_MAX: usize = 3;
 const HINT_NAMES_MAX: usize = 20;
 
 /// Builds a hint that names meters, and a command that reads the first of them.
-pub(super) struct MeterHint<'a> {
+pub(crate) struct MeterHint<'a> {
     client: &'a PublicClient,
     /// The flags that the suggested command repeats, each after a space.
     flags: String,
 }
 
 impl<'a> MeterHint<'a> {
-    pub(super) fn new(client: &'a PublicClient, node: &UrlArgs) -> Self {
+    pub(crate) fn new(client: &'a PublicClient, node: &UrlArgs) -> Self {
         // A URL with `@` may contain a password.
         let url = node.explicit_url().filter(|url| !url.contains('@'));
         let flags = flag("url", url);
@@ -34,7 +34,7 @@ impl<'a> MeterHint<'a> {
     }
 
     /// Makes the suggested command read the same period as `request`.
-    pub(super) fn with_period(mut self, request: &UsageRequest) -> Self {
+    pub(crate) fn with_period(mut self, request: &UsageRequest) -> Self {
         self.flags += &flag("from", Some(&request.from));
         self.flags += &flag("to", request.to.as_deref());
         self.flags += &flag("tz", request.tz.as_deref());
@@ -42,7 +42,7 @@ impl<'a> MeterHint<'a> {
     }
 
     /// The hint for the first tenant that has meters, among the first [`LOOKUPS_MAX`].
-    pub(super) async fn for_tenants(&self, tenants: &[&str]) -> Option<String> {
+    pub(crate) async fn for_tenants(&self, tenants: &[&str]) -> Option<String> {
         let lookups = async {
             for tenant in tenants.iter().take(LOOKUPS_MAX) {
                 let meters = self.client.meters(tenant).await.ok()?;
@@ -59,7 +59,7 @@ impl<'a> MeterHint<'a> {
     }
 
     /// The hint for the tenants whose names begin with `prefix`, or for all tenants.
-    pub(super) async fn for_prefix(&self, prefix: Option<&str>) -> Option<String> {
+    pub(crate) async fn for_prefix(&self, prefix: Option<&str>) -> Option<String> {
         let lookup = self.client.all_meters(prefix.unwrap_or_default());
         match tokio::time::timeout(WAIT_MAX, lookup).await.ok()? {
             Ok(meters) | Err(ReadError::Inexact(meters)) => {
@@ -83,7 +83,7 @@ impl<'a> MeterHint<'a> {
 }
 
 /// Lists the first names, in quotes.
-pub(super) fn names<'n>(all: impl ExactSizeIterator<Item = &'n String>) -> String {
+pub(crate) fn names<'n>(all: impl ExactSizeIterator<Item = &'n String>) -> String {
     let count = all.len();
     let shown = Vec::from_iter(all.take(HINT_NAMES_MAX).map(|name| format!("{name:?}"))).join(", ");
     match count {

@@ -5,10 +5,10 @@
 use std::fmt::Write;
 use std::path::Path;
 
-use super::SalvageArgs;
 use super::backup::{date, horizon_line, items_and_readings, start_of};
-use super::print::print;
-use super::retry::warn;
+use crate::cli::SalvageArgs;
+use crate::cli::client::retry::warn;
+use crate::cli::output::print::print;
 use crate::node::{self, FoundBackup, NodeError, Recount, Salvaged};
 use headcount_model::plural::{agree, counted, counted_as};
 

@@ -11,10 +11,10 @@ use indicatif::{HumanCount, ProgressBar, ProgressState, ProgressStyle};
 use thiserror::Error;
 
 use super::listing::Layout;
-use super::meter_hint::MeterHint;
-use super::print::print;
-use super::retry::{Retry, RetryArgs, remedy, warn};
-use super::{KeyArgs, UrlArgs};
+use crate::cli::client::meter_hint::MeterHint;
+use crate::cli::client::retry::{Retry, RetryArgs, remedy, warn};
+use crate::cli::output::print::print;
+use crate::cli::{KeyArgs, UrlArgs};
 use headcount_client::{ClientError, PublicClient, TenantsPage, TenantsRequest};
 use headcount_model::plural::counted;
 
@@ -51,7 +51,7 @@ pub struct ListArgs {
 
 impl ListArgs {
     /// The request for the first page of tenants.
-    pub(super) fn request(&self) -> TenantsRequest {
+    pub(crate) fn request(&self) -> TenantsRequest {
         TenantsRequest {
             prefix: self.prefix.clone(),
             cursor: None,
@@ -196,7 +196,7 @@ async fn list(
 }
 
 /// Reads one page, with retries. A reduced page size stays in `request` for later pages.
-pub(super) async fn read_page(
+pub(crate) async fn read_page(
     client: &PublicClient,
     request: &mut TenantsRequest,
     retry: RetryArgs,
@@ -237,7 +237,7 @@ fn verdict(exact: bool, missing: BTreeSet<u16>, level: Option<&str>) -> Result<(
 }
 
 /// A spinner that shows how many of `noun` have been listed.
-pub(super) fn progress_bar(noun: &'static str) -> ProgressBar {
+pub(crate) fn progress_bar(noun: &'static str) -> ProgressBar {
     // Rows printed to a terminal already show progress.
     if !std::io::stderr().is_terminal() || std::io::stdout().is_terminal() {
         return ProgressBar::hidden();

@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use headcount_client::{CountsRequest, PublicClient};
 
-use crate::cli::target::Target;
+use super::target::Target;
 
 /// How long the reads may delay a void.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Why a void probably matches nothing in a tenant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Doubt {
+pub(crate) enum Doubt {
     NoItems,
     OnlyReadings,
     NoReadings,
@@ -24,7 +24,7 @@ pub(super) enum Doubt {
 
 impl Doubt {
     /// Checks whether the tenant has data of the kind that `target` voids. Call before voiding.
-    pub(super) async fn of(client: &PublicClient, tenant: &str, target: Target) -> Option<Self> {
+    pub(crate) async fn of(client: &PublicClient, tenant: &str, target: Target) -> Option<Self> {
         let has_readings = async || Some(!client.meters(tenant).await.ok()?.is_empty());
         let doubt = async {
             if target == Target::ReadingVoids {
@@ -50,7 +50,7 @@ impl Doubt {
         tokio::time::timeout(WAIT_MAX, doubt).await.ok()?
     }
 
-    pub(super) fn warning(self, tenant: &str) -> String {
+    pub(crate) fn warning(self, tenant: &str) -> String {
         let what = match self {
             Self::NoItems => "had no items: check its name",
             Self::OnlyReadings => {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::print::{print_error, print_json_error};
+use crate::cli::output::print::{print_error, print_json_error};
 use headcount_client::{ClientError, Retries};
 use headcount_units::time;
 
@@ -20,14 +20,14 @@ pub struct RetryArgs {
 }
 
 /// Retry state for one request. Only the first failure is reported to the user.
-pub(super) struct Retry {
+pub(crate) struct Retry {
     retries: Retries,
     /// The time limit to announce at the first failure; `None` once announced.
     unannounced_limit: Option<Duration>,
 }
 
 impl Retry {
-    pub(super) fn new(args: RetryArgs) -> Self {
+    pub(crate) fn new(args: RetryArgs) -> Self {
         Self {
             retries: Retries::new(args.retry_for_s),
             unannounced_limit: Some(args.retry_for_s),
@@ -35,7 +35,7 @@ impl Retry {
     }
 
     /// Waits until the next attempt is due, or returns `error` if there is none.
-    pub(super) async fn after(
+    pub(crate) async fn after(
         &mut self,
         error: ClientError,
         tell: impl FnOnce(&str),
@@ -50,7 +50,7 @@ impl Retry {
 }
 
 /// Sends a request until it succeeds, or the time for retries is over.
-pub(super) async fn retried<T>(
+pub(crate) async fn retried<T>(
     args: RetryArgs,
     tell: impl Fn(&str),
     request: impl AsyncFn() -> Result<T, ClientError>,
@@ -65,7 +65,7 @@ pub(super) async fn retried<T>(
 }
 
 /// Advice to append to a retryable error's message; empty for other errors.
-pub(super) fn remedy(error: &ClientError) -> &'static str {
+pub(crate) fn remedy(error: &ClientError) -> &'static str {
     if error.is_retryable() {
         "; check --url and `headcount status`, then run the command again"
     } else {
@@ -74,7 +74,7 @@ pub(super) fn remedy(error: &ClientError) -> &'static str {
 }
 
 /// An error with its remedy, for a command that reads the period from `--from` on.
-pub(super) fn period_error(error: &ClientError) -> String {
+pub(crate) fn period_error(error: &ClientError) -> String {
     match error.expired_before() {
         Some(horizon) => format!(
             "rejected with 410: the start of the period has expired; use --from {horizon} or later"
@@ -84,7 +84,7 @@ pub(super) fn period_error(error: &ClientError) -> String {
 }
 
 /// Writes a warning to standard error.
-pub(super) fn warn(text: &str, json: bool) {
+pub(crate) fn warn(text: &str, json: bool) {
     if json {
         print_json_error(&serde_json::json!({ "warning": text }))
     } else {

@@ -8,11 +8,11 @@ use std::fmt::Write;
 use super::queries::exactness;
 use crate::telemetry::terminal::{escaped, turns_text};
 use headcount_client::TenantCount;
-pub(super) use headcount_model::csv_field;
+pub(crate) use headcount_model::csv_field;
 
 /// A format of the list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Layout {
+pub(crate) enum Layout {
     /// Tab-separated lines, as `headcount count` prints.
     Text,
     /// One JSON object.
@@ -23,7 +23,7 @@ pub(super) enum Layout {
 
 impl Layout {
     /// The header of the list.
-    pub(super) fn head(self) -> &'static str {
+    pub(crate) fn head(self) -> &'static str {
         match self {
             Self::Csv => "tenant,count\n",
             Self::Json => "{\"tenants\":[",
@@ -32,7 +32,7 @@ impl Layout {
     }
 
     /// Formats a page of rows. `before` is the number of rows already printed.
-    pub(super) fn rows(self, rows: &[TenantCount], before: u64, terminal: bool) -> String {
+    pub(crate) fn rows(self, rows: &[TenantCount], before: u64, terminal: bool) -> String {
         let mut text = String::new();
         for (row, index) in rows.iter().zip(before..) {
             let name = || visible(&row.tenant, terminal);
@@ -50,7 +50,7 @@ impl Layout {
     }
 
     /// The footer of a complete list.
-    pub(super) fn tail(self, exact: bool) -> String {
+    pub(crate) fn tail(self, exact: bool) -> String {
         match self {
             Self::Json => format!("],\"exact\":{exact}}}\n"),
             Self::Text | Self::Csv | Self::Ndjson => String::new(),
@@ -61,7 +61,7 @@ impl Layout {
 /// Escapes control characters in JSON syntax, so JSON output keeps its meaning. Bidirectional
 /// controls are valid in names, and are escaped only on a terminal, where they could reverse the
 /// digits of a count.
-pub(super) fn visible(text: &str, terminal: bool) -> Cow<'_, str> {
+pub(crate) fn visible(text: &str, terminal: bool) -> Cow<'_, str> {
     escaped(text, |character| {
         character.is_control() || terminal && turns_text(character)
     })

@@ -10,7 +10,7 @@ use clap::{Args, Command, CommandFactory};
 use clap_complete::Shell;
 
 use super::command::CommandLine;
-use super::print::print;
+use crate::cli::output::print::print;
 use crate::config::Sources;
 
 /// The arguments of `headcount completions`.

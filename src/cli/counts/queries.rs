@@ -10,10 +10,10 @@ use std::path::Path;
 use serde::Serialize;
 use serde_json::json;
 
-use super::meter_hint::MeterHint;
-use super::print::{print, print_json};
-use super::retry::{retried, warn};
-use super::{CountArgs, HealthArgs, Purpose};
+use crate::cli::client::meter_hint::MeterHint;
+use crate::cli::client::retry::{retried, warn};
+use crate::cli::output::print::{print, print_json};
+use crate::cli::{CountArgs, HealthArgs, Purpose};
 use crate::config::StoreArgs;
 use crate::node::{self, FoundBackup, NodeError, Recount};
 use headcount_calendar::UtcTime;
@@ -88,7 +88,7 @@ pub async fn count(args: CountArgs) -> Result<bool, ClientError> {
 }
 
 /// The suffix that marks an inexact count; empty for an exact count.
-pub(super) fn exactness(row: &TenantCount) -> String {
+pub(crate) fn exactness(row: &TenantCount) -> String {
     match (row.exact, &*row.missing_partitions) {
         (true, _) => String::new(),
         (false, []) => "\tnot exact".to_owned(),
@@ -178,7 +178,8 @@ fn verify_stores(store: &StoreArgs) -> Result<bool, NodeError> {
         .iter()
         .map(|part| part.checksum)
         .fold(0, u64::wrapping_add);
-    let readings = super::backup::and_readings(found.iter().map(|part| part.reading_ids).sum());
+    let readings =
+        crate::cli::admin::backup::and_readings(found.iter().map(|part| part.reading_ids).sum());
     let intact = found.len();
     let total = format!(
         "{intact} of {count} partitions are here and intact: {items}{readings}, checksum \
@@ -283,5 +284,5 @@ fn readings_and_deletions(report: &Recount) -> String {
         let marks = counted(report.marks, "erased tenant");
         let _ = writeln!(text, "Not counted: {voids}, {marks}.");
     }
-    text + &super::backup::horizon_line(report.horizon)
+    text + &crate::cli::admin::backup::horizon_line(report.horizon)
 }

@@ -21,7 +21,7 @@ pub fn print(text: &str) -> bool {
 
 /// Does the same as [`print()`] on a cleared screen.
 #[must_use]
-pub(super) fn print_screen(text: &str) -> bool {
+pub(crate) fn print_screen(text: &str) -> bool {
     write(&format!("{CLEAR}{}", shown_on(&io::stdout(), text)))
 }
 
@@ -43,25 +43,25 @@ fn write(text: &str) -> bool {
 
 /// Writes a result as one line of JSON to standard output. Returns whether it was written.
 #[must_use]
-pub(super) fn print_json(value: &impl Serialize) -> bool {
+pub(crate) fn print_json(value: &impl Serialize) -> bool {
     // Serializing fails only for maps with keys that are not strings; no result has one.
     let text = serde_json::to_string(value).unwrap_or_default();
     print(&(text + "\n"))
 }
 
 /// Writes an error to standard error. If standard error is closed, the error is dropped.
-pub(super) fn print_error(text: &str) {
+pub(crate) fn print_error(text: &str) {
     print_aside(&format!("headcount: {text}"));
 }
 
 /// Writes a line to standard error, unless that is closed.
-pub(super) fn print_aside(text: &str) {
+pub(crate) fn print_aside(text: &str) {
     let mut stderr = io::stderr().lock();
     let _ = writeln!(stderr, "{}", shown_on(&io::stderr(), text));
 }
 
 /// Writes an event as JSON to standard error.
-pub(super) fn print_json_error(value: &impl Serialize) {
+pub(crate) fn print_json_error(value: &impl Serialize) {
     if let Ok(text) = serde_json::to_string(value) {
         print_aside(&text);
     }

@@ -22,7 +22,7 @@ pub enum ErrorFormat {
 }
 
 impl ErrorFormat {
-    pub(super) fn of(sources: &Sources, terminal: bool) -> Self {
+    pub(crate) fn of(sources: &Sources, terminal: bool) -> Self {
         let is_json = match sources.value("log-format").as_deref() {
             Some("json") => true,
             None | Some("auto") => !terminal,
@@ -62,7 +62,7 @@ mod tests {
 
     fn format_of(args: &str, variable: Option<(&str, &str)>, terminal: bool) -> ErrorFormat {
         let args = format!("headcount {args}");
-        let args = super::super::with_command(args.split_whitespace().map(Into::into).collect());
+        let args = crate::cli::with_command(args.split_whitespace().map(Into::into).collect());
         let variables = variable.map(|(name, value)| (name.into(), value.into()));
         ErrorFormat::of(&Sources::new(args, variables), terminal)
     }

@@ -4,9 +4,9 @@
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-use super::RepartitionArgs;
 use super::backup::{horizon_line, start_of};
-use super::print::{print, print_error};
+use crate::cli::RepartitionArgs;
+use crate::cli::output::print::{print, print_error};
 use crate::node::{self, RepartitionError};
 use headcount_model::plural::{agree, counted};
 

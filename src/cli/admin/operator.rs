@@ -8,7 +8,8 @@ use std::io::{BufRead, Write};
 
 use thiserror::Error;
 
-use super::{AcceptLossArgs, RemakeQueueArgs, RemoveCounterArgs, SealArgs, SkipPoisonArgs, print};
+use crate::cli::output::print::print;
+use crate::cli::{AcceptLossArgs, RemakeQueueArgs, RemoveCounterArgs, SealArgs, SkipPoisonArgs};
 use crate::node::{self, NodeError, SealOptions};
 use headcount_client::ClientError;
 use headcount_model::plural::counted_as;
@@ -176,8 +177,8 @@ pub async fn accept_loss(args: &AcceptLossArgs) -> Result<bool, OperatorError> {
 
 /// Prints what is about to happen and asks for confirmation, which only a typed "yes" gives. With
 /// `yes` it only prints.
-pub(super) fn confirm(what: &str, yes: bool) -> bool {
-    super::print::print_aside(what);
+pub(crate) fn confirm(what: &str, yes: bool) -> bool {
+    crate::cli::output::print::print_aside(what);
     let mut stderr = std::io::stderr().lock();
     if yes {
         return true;

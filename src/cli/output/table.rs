@@ -5,7 +5,7 @@
 use std::fmt::Write;
 
 /// Formats a table: the first `texts` columns are left-aligned, the rest right-aligned.
-pub(super) fn table<const N: usize>(texts: usize, rows: Vec<[String; N]>) -> String {
+pub(crate) fn table<const N: usize>(texts: usize, rows: Vec<[String; N]>) -> String {
     let chars = |cell: &String| cell.chars().count();
     let width = |column: usize| {
         rows.iter()

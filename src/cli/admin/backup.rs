@@ -9,9 +9,9 @@ use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 use serde_json::json;
 
-use super::print::{print, print_error, print_json};
-use super::{BackupArgs, RestoreArgs};
-pub(super) use crate::node::date;
+use crate::cli::output::print::{print, print_error, print_json};
+use crate::cli::{BackupArgs, RestoreArgs};
+pub(crate) use crate::node::date;
 use crate::node::{self, BackupSummary, Copied, CopyError};
 use headcount_calendar::UtcTime;
 use headcount_model::Horizon;
@@ -70,7 +70,7 @@ pub async fn backup(args: &BackupArgs) -> Result<bool, CopyError> {
         let bytes = node::back_up_to(from, secret, args.rate, &mut io::stdout().lock()).await?;
         // Standard output has the backup.
         if args.json {
-            super::print::print_json_error(&json!({ "bytes": bytes }));
+            crate::cli::output::print::print_json_error(&json!({ "bytes": bytes }));
         } else {
             print_error(&format!("wrote a backup of {}", size(bytes)));
         }
@@ -168,7 +168,7 @@ fn next_step(args: &RestoreArgs, copied: &Copied) -> String {
 }
 
 /// The command that starts a service with several partitions.
-pub(super) fn start_of(whole: &Path, count: u16) -> String {
+pub(crate) fn start_of(whole: &Path, count: u16) -> String {
     let whole = whole.display();
     format!("`headcount serve --partitions {count} --data-dir {whole}`")
 }
@@ -183,7 +183,7 @@ fn content(copied: &Copied) -> String {
 }
 
 /// Such as `5 items and 7 readings`. Readings are left out if there are none.
-pub(super) fn items_and_readings(items: u64, readings: u64) -> String {
+pub(crate) fn items_and_readings(items: u64, readings: u64) -> String {
     let items = counted(items, "item");
     match readings {
         0 => items,
@@ -192,7 +192,7 @@ pub(super) fn items_and_readings(items: u64, readings: u64) -> String {
 }
 
 /// A line that names the horizon, if there is one.
-pub(super) fn horizon_line(horizon: Horizon) -> String {
+pub(crate) fn horizon_line(horizon: Horizon) -> String {
     match horizon {
         Horizon::NONE => String::new(),
         _ => format!("Readings before {} have expired.\n", UtcTime(horizon.ms())),
@@ -200,7 +200,7 @@ pub(super) fn horizon_line(horizon: Horizon) -> String {
 }
 
 /// Continues a summary of items, if there are readings too.
-pub(super) fn and_readings(ids: u64) -> String {
+pub(crate) fn and_readings(ids: u64) -> String {
     match ids {
         0 => String::new(),
         _ => format!(", and {}", counted(ids, "reading")),

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use headcount_client::{FailedPost, PostOutcome, PublicClient};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Target {
+pub(crate) enum Target {
     Items,
     Events,
     Voids,
@@ -16,19 +16,19 @@ pub(super) enum Target {
 }
 
 impl Target {
-    pub(super) fn adding(has_time: bool) -> Self {
+    pub(crate) fn adding(has_time: bool) -> Self {
         if has_time { Self::Events } else { Self::Items }
     }
 
-    pub(super) fn is_void(self) -> bool {
+    pub(crate) fn is_void(self) -> bool {
         matches!(self, Self::Voids | Self::ReadingVoids)
     }
 
-    pub(super) fn is_of_readings(self) -> bool {
+    pub(crate) fn is_of_readings(self) -> bool {
         matches!(self, Self::Readings | Self::ReadingVoids)
     }
 
-    pub(super) async fn post(
+    pub(crate) async fn post(
         self,
         client: &PublicClient,
         body: Bytes,

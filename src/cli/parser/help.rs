@@ -45,7 +45,7 @@ const SERVE_GROUPS: [(&str, &str); 4] = [
 const HEAD: &str = "{before-help}{about-with-newline}\n{usage-heading} {usage}\n\n";
 
 /// Applies the help layout to the top-level parser.
-pub(super) fn laid_out(parser: Command) -> Command {
+pub(crate) fn laid_out(parser: Command) -> Command {
     let bold = parser.get_styles().get_header();
     let mut body = String::new();
     for (heading, names) in GROUPS {
@@ -97,7 +97,7 @@ mod tests {
     use clap::CommandFactory;
 
     use super::*;
-    use crate::cli::command::CommandLine;
+    use crate::cli::parser::command::CommandLine;
 
     #[test]
     fn every_command_is_in_one_group() {

@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
-use super::*;
+use crate::cli::*;
 use crate::config;
 use headcount_log_amqp::AmqpUrl;
 use headcount_testkit::private::write_private;
@@ -137,7 +137,7 @@ fn table() -> String {
 #[test]
 fn the_manual_shows_every_setting() {
     let table = table();
-    let manual = include_str!("../../docs/reference/settings.md");
+    let manual = include_str!("../../../docs/reference/settings.md");
     assert!(
         manual.contains(&table),
         "docs/reference/settings.md needs this table:\n\n{table}"

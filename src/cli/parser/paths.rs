@@ -14,7 +14,7 @@ const IS_URL: &str = "it must be a path on this machine, not a URL; use a mount,
     files with a tool such as restic. For a local folder of that name, put ./ before it";
 
 /// Checks the path arguments of a command and, recursively, its subcommand.
-pub(super) fn refuse_urls(
+pub(crate) fn refuse_urls(
     command: &Command,
     matches: &ArgMatches,
     sources: &Sources,

@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 
 use headcount_units::{MIB, TIB, size};
 
-use super::client_args::UrlArgs;
+use crate::cli::client::client_args::UrlArgs;
 use crate::config::{BrokerArgs, DivisionArgs, NameArgs, SecretArgs, StoreArgs, counter};
 use headcount_model::{CounterName, Partitioning};
 

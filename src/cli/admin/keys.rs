@@ -9,8 +9,8 @@ use headcount_units::{moment, time, whole};
 use serde::Serialize;
 
 use super::backup::date;
-use super::print::{print, print_error, print_json};
-use super::table::table;
+use crate::cli::output::print::{print, print_error, print_json};
+use crate::cli::output::table::table;
 use crate::config::KeysPlaceArgs;
 use crate::node;
 use headcount_keys::{AccessKey, KeyFileError, KeyLimits, NewKey, Scope};

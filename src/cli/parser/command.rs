@@ -5,23 +5,23 @@
 
 use clap::{Parser, Subcommand};
 
-use super::add::AddArgs;
-use super::client_args::{BenchArgs, CountArgs, HealthArgs, StatusArgs};
-use super::close::CloseArgs;
-use super::demo::DemoArgs;
-use super::export::{ExportArgs, TenantsArgs};
-use super::keys::KeyCommand;
-use super::load::LoadArgs;
 use super::manuals::{CompletionsArgs, ManArgs};
-use super::operator_args::{
+use crate::cli::add::AddArgs;
+use crate::cli::admin::keys::KeyCommand;
+use crate::cli::admin::operator_args::{
     AcceptLossArgs, BackupArgs, ClusterCommand, RemakeQueueArgs, RemoveCounterArgs,
     RepartitionArgs, RestoreArgs, SalvageArgs, SkipPoisonArgs,
 };
-use super::placement::PlacementCommand;
-use super::readings::ReadingsArgs;
-use super::spend::SpendArgs;
-use super::taking_back::{EraseArgs, ExpireArgs, PurgeArgs, VoidArgs};
-use super::usage::{CohortsArgs, UsageArgs};
+use crate::cli::client::client_args::{BenchArgs, CountArgs, HealthArgs, StatusArgs};
+use crate::cli::close::CloseArgs;
+use crate::cli::counts::export::{ExportArgs, TenantsArgs};
+use crate::cli::demo::DemoArgs;
+use crate::cli::load::LoadArgs;
+use crate::cli::placement::PlacementCommand;
+use crate::cli::readings::ReadingsArgs;
+use crate::cli::spend::SpendArgs;
+use crate::cli::taking_back::{EraseArgs, ExpireArgs, PurgeArgs, VoidArgs};
+use crate::cli::usage::{CohortsArgs, UsageArgs};
 use crate::config::{CoordinatorArgs, CounterArgs, InvalidSetting, ServeArgs, StoreArgs};
 
 const EXAMPLES: &str = "\
@@ -55,9 +55,9 @@ Load readings, and bill May's tokens:
 #[derive(Debug, Parser)]
 #[command(name = "headcount", version, after_help = EXAMPLES,
           override_usage = "headcount [COMMAND]")]
-pub(super) struct CommandLine {
+pub(crate) struct CommandLine {
     #[command(subcommand)]
-    pub(super) command: Command,
+    pub(crate) command: Command,
 }
 
 /// A command with its arguments.
@@ -467,7 +467,7 @@ Enable completion in the current bash session:
 
 impl Command {
     /// Checks the settings that depend on each other.
-    pub(super) fn check(&self) -> Result<(), InvalidSetting> {
+    pub(crate) fn check(&self) -> Result<(), InvalidSetting> {
         match self {
             Self::Serve(args) => args.api.check().and(args.common.tls.check()),
             Self::Coordinator(args) => args.check(),

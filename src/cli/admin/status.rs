@@ -12,9 +12,9 @@ use jiff::Timestamp;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::StatusArgs;
-use super::print::{print, print_json, print_screen};
-use super::table::table;
+use crate::cli::StatusArgs;
+use crate::cli::output::print::{print, print_json, print_screen};
+use crate::cli::output::table::table;
 use crate::config::MEMORY_BYTES_MAX;
 use crate::node::{Expiry, date};
 use headcount_client::{
@@ -233,7 +233,7 @@ impl ClusterStatus {
 }
 
 /// Limits the wait for a coordinator, which may be frozen.
-pub(super) async fn in_time<T>(
+pub(crate) async fn in_time<T>(
     asked: impl Future<Output = Result<T, ClientError>>,
 ) -> Result<T, ClientError> {
     let answer = tokio::time::timeout(ANSWER_TIMEOUT, asked);
@@ -504,7 +504,7 @@ pub async fn status(args: &StatusArgs) -> Result<bool, ClientError> {
 }
 
 /// Whether a replica did not answer in time for its listing.
-pub(super) fn is_silent(replica: &CounterStatus) -> bool {
+pub(crate) fn is_silent(replica: &CounterStatus) -> bool {
     replica.state == "unreachable"
 }
 

@@ -1,0 +1,11 @@
+//! The commands for operators: keys, backups, the status, and repairs.
+//!
+//! Invariant: a command parses and prints. `node` does the work on stores and on the broker.
+
+pub(crate) mod backup;
+pub(crate) mod keys;
+pub(crate) mod operator;
+pub(crate) mod operator_args;
+pub(crate) mod repartition;
+pub(crate) mod salvage;
+pub(crate) mod status;

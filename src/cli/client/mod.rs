@@ -1,0 +1,9 @@
+//! What the commands that are clients of a running service share: flags, retries and hints.
+//!
+//! Invariant: a hint never changes standard output or the exit status.
+
+pub(crate) mod client_args;
+pub(crate) mod doubts;
+pub(crate) mod meter_hint;
+pub(crate) mod retry;
+pub(crate) mod target;
