@@ -28,7 +28,7 @@ use tokio::time::Instant;
 use crate::membership::members::Members;
 use crate::write::Writer;
 use headcount_model::{Horizon, Partition, Token};
-use headcount_rpc::ReplicaQuery;
+use headcount_rpc::{ReadRequirement, ReplicaQuery};
 use hedging::HEDGE_DELAY;
 use metrics::Metrics;
 
@@ -198,7 +198,6 @@ impl Reader {
             // Boxed, so that this rare path does not enlarge the future.
             Box::pin(self.wait_for_start(options.consistency, deadline)).await;
         }
-        let session = &self.session;
         let mut requirement = self.requirement(options, deadline).await?;
         if is_early {
             requirement.wait = requirement.wait.min(deadline - Instant::now());
@@ -207,6 +206,19 @@ impl Reader {
             // The barrier may have used up the timeout, and the counters still need time to answer.
             deadline = deadline.max(Instant::now());
         }
+        self.read_covering(query, options, &requirement, deadline)
+            .await
+    }
+
+    /// Asks for an answer that covers `requirement`, and records what the answer shows.
+    async fn read_covering<Q: Combine + ReplicaQuery>(
+        &self,
+        query: &Q,
+        options: &ReadOptions,
+        requirement: &ReadRequirement,
+        deadline: Instant,
+    ) -> Result<Read<Q::Output>, ReadError> {
+        let session = &self.session;
         let floor = match options.consistency {
             Consistency::Eventual => None,
             Consistency::Session | Consistency::Strong => session.floor(),
@@ -215,16 +227,16 @@ impl Reader {
         // the session's requirement can be met.
         let is_session = floor.is_some() && !options.has_token();
         let members = self.members.member_set();
-        let ask = |member| self.ask(member, query, &requirement, floor.as_deref(), deadline);
-        let timed = Q::IS_LISTING.then_some(&self.listing_time);
+        let ask = |member| self.ask(member, query, requirement, floor.as_deref(), deadline);
+        let timed = Q::IS_LISTING.then(|| (&self.listing_time, Instant::now()));
         let left = || deadline.saturating_duration_since(Instant::now());
-        let delay = timed.map_or(HEDGE_DELAY, |last| last.hedge_delay(left()));
+        let delay = timed.map_or(HEDGE_DELAY, |(last, _)| last.hedge_delay(left()));
         let gathered = if Q::WORK_TIME_MAX.is_zero() {
             self.hedged_query(&members, delay, deadline, ask).await
         } else {
-            Box::pin(self.scan(&members, query, &requirement, floor.as_deref(), deadline)).await
+            Box::pin(self.scan(&members, query, requirement, floor.as_deref(), deadline)).await
         };
-        timed.inspect(|last| last.note(now.elapsed()));
+        timed.inspect(|(last, began)| last.note(began.elapsed()));
         let selection = match gathered {
             Ok(selection) => selection,
             Err(error) => {

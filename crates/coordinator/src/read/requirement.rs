@@ -69,37 +69,42 @@ impl Reader {
 
     /// Makes later session reads cover every batch that any coordinator acknowledged before
     /// `barriers` were begun.
+    ///
+    /// The session gains only what a single counter has covered. Batches that are spread over
+    /// several counters would make all session reads inexact, for as long as the broker is down.
     pub(crate) async fn catch_up(
         &self,
         barriers: Vec<Barrier>,
         deadline: Instant,
     ) -> Result<(), ReadError> {
-        if let Some(floor) = self.session.floor()
-            && self.session.uncovered_for().is_none()
-        {
-            let reports = self.majority_behind(barriers, deadline, true).await?;
-            let mut held = Requirement::default();
-            for report in reports.iter().filter(|of| of.barriers && of.complete) {
-                held.union_with(&report.holds);
-            }
-            if maybe_acknowledged(&reports, Some(&floor))
-                .minus(&held)
-                .is_empty()
-            {
-                self.session.note_shown(&held.beyond(&floor.batches));
-                return Ok(());
-            }
-        }
-        // Requiring a batch that no complete counter has would make all session reads inexact. An
-        // empty strong read adds to the session only what one counter has covered.
+        let left = || deadline.saturating_duration_since(Instant::now());
         let options = ReadOptions {
             consistency: Consistency::Strong,
             after: None,
             also_after: Vec::new(),
-            timeout: deadline.saturating_duration_since(Instant::now()),
+            timeout: left(),
         };
         let nothing = CountsQuery(Arc::new([]));
-        Box::pin(self.read(&nothing, &options)).await.map(drop)
+        let (Some(floor), None) = (self.session.floor(), self.session.uncovered_for()) else {
+            return Box::pin(self.read(&nothing, &options)).await.map(drop);
+        };
+        let mut needed = self.session.shown().minus(&floor.batches);
+        let reports = self.majority_behind(barriers, deadline, true).await?;
+        needed.union_with(&maybe_acknowledged(&reports, Some(&floor)));
+        let mut vouching = reports.iter().filter(|of| of.barriers && of.complete);
+        if let Some(report) = vouching.find(|of| needed.minus(&of.holds).is_empty()) {
+            self.session
+                .note_shown(&report.holds.beyond(&floor.batches));
+            return Ok(());
+        }
+        let requirement = ReadRequirement {
+            batches: needed,
+            wait: left(),
+            cold: ColdEpochs::Digest,
+            ..ReadRequirement::default()
+        };
+        let read = self.read_covering(&nothing, &options, &requirement, deadline);
+        Box::pin(read).await.map(drop)
     }
 
     /// Collects reports until a majority of the counters is complete and has applied `barriers`.
@@ -172,9 +177,14 @@ impl SessionRequirement {
         }
     }
 
+    /// What exact answers have covered, without some of the floor.
+    fn shown(&self) -> Requirement {
+        self.state.lock().shown.clone()
+    }
+
     /// What a read that begins now must cover in addition to the floor.
     pub(crate) fn requirement(&self, batchers: &[Batcher]) -> Requirement {
-        let mut requirement = self.state.lock().shown.clone();
+        let mut requirement = self.shown();
         for (partition, batcher) in (0..).zip(batchers) {
             requirement.add(Partition(partition), self.epoch, batcher.confirmed());
         }

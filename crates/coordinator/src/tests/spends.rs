@@ -225,6 +225,35 @@ async fn a_batch_that_no_complete_counter_has_stops_turns_but_not_session_reads(
 }
 
 #[tokio::test(start_paused = true)]
+async fn batches_that_no_single_counter_has_stop_turns_but_not_session_reads() {
+    for is_first_shown in [false, true] {
+        let (world, node, _) = holder().await;
+        world.counters[0].apply(&foreign(1));
+        if is_first_shown {
+            world.reach(&[0]);
+            assert_eq!(world.count(Consistency::Session).await, Ok((1, true)));
+            world.reach(&[1, 2]);
+        }
+        world.counters[1].apply(&batch(Epoch(2), 1));
+        let not_covered = SpendError::Barrier(ReadError::NotCovered);
+        assert_eq!(node.spend(1, 1).await, Err(not_covered));
+        world.reach(&[0]);
+        assert_eq!(world.count(Consistency::Session).await, Ok((1, true)));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_turn_waits_until_one_counter_has_all_reported_batches() {
+    let (world, node, _) = holder().await;
+    world.counters[0].apply(&foreign(1));
+    world.counters[1].apply(&batch(Epoch(2), 1));
+    let arrival = sleep(SECOND).map(|()| world.counters[1].apply(&foreign(1)));
+    let (verdict, _) = tokio::join!(node.spend(1, 1), arrival);
+    assert_eq!(verdict, Ok(Verdict::Admitted));
+    assert_eq!(world.count(Consistency::Session).await, Ok((2, true)));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_turn_needs_a_majority_in_every_partition() {
     let ((first, mut node, lock), (second, ..)) = (holder().await, holder().await);
     let parts = vec![first.coordinator.clone(), second.coordinator.clone()];
