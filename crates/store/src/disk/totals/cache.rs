@@ -4,7 +4,7 @@
 //! Leases are taken and commits are added under the lock of the committed state.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 use std::sync::Arc;
 
 use metrics::Counter;
@@ -21,10 +21,8 @@ use headcount_telemetry::{self as telemetry, GaugeShare};
 const SHARE_BYTES: [usize; 2] = [64 << 10, 2 << 30];
 /// The most entries of a tenant. Entries without a table displace at most a quarter of them.
 const ENTRIES_MAX: usize = 64;
-/// Beyond this many overlapping periods, as with a period per user, a period must recur in
-/// [`CROWDED_SCANS`] scans to get a table.
+/// Beyond this many overlapping periods, as with a period per user, their entries are crowded.
 const OVERLAPS_MAX: usize = 5;
-const CROWDED_SCANS: u32 = 8;
 /// An unread table is dropped after this many changes, or later if seeding would cost more.
 const UNREAD_MIN: i64 = if cfg!(test) { 5_000 } else { 1 << 20 };
 
@@ -36,19 +34,36 @@ fn find<'e>(own: &'e mut Vec<Entry>, need: &Need<'_>, creates: bool) -> Option<&
     } else if !creates {
         return None;
     } else if own.len() >= ENTRIES_MAX {
-        let spares_tables = own.iter().filter(|it| !it.is_active()).count() >= ENTRIES_MAX / 4;
-        let rank = |at: &usize| (spares_tables && own[*at].is_active(), own[*at].used);
-        own.remove((0..own.len()).min_by_key(rank)?);
+        own.remove(victim(own)?);
     }
-    let alike = own.iter().filter(|it| need.is_served_by(&it.subject));
-    let (start, end) = (need.period.start, need.period.end);
-    let overlaps = alike.filter(|it| it.period.start < end && start < it.period.end);
     let filters = own.iter().filter(|it| !it.subject.filter.is_empty());
     let has_many_filters = need.fixed().next().is_some() && filters.count() >= ENTRIES_MAX / 2;
-    let scans = CROWDED_SCANS * u32::from(has_many_filters || overlaps.count() >= OVERLAPS_MAX);
+    let is_crowded = mark_crowd(own, need) || has_many_filters;
     own.reserve_exact(1);
-    own.push(Entry::new(need, scans));
+    own.push(Entry::new(need, is_crowded));
     own.last_mut()
+}
+
+/// Of the less recently read entries, the one that is cheapest to seed again. By age alone, the
+/// past minutes of a rate limit would displace a monthly quota that is read more rarely.
+fn victim(own: &[Entry]) -> Option<usize> {
+    let spares_tables = own.iter().filter(|it| !it.is_active()).count() >= ENTRIES_MAX / 4;
+    let mut all: Vec<_> = own.iter().enumerate().collect();
+    all.sort_by_key(|(_, it)| (spares_tables && it.is_active(), it.used));
+    let older = all.into_iter().take(ENTRIES_MAX / 2);
+    older.min_by_key(|(_, it)| it.lines()).map(|(at, _)| at)
+}
+
+/// Whether too many periods of the need's subject share an instant. If so, marks their entries.
+fn mark_crowd(own: &mut [Entry], need: &Need<'_>) -> bool {
+    let Range { start, end } = need.period;
+    let mut crowd: Vec<_> = own.iter_mut().collect();
+    crowd.retain(|it| it.period.start < end && need.is_served_by(&it.subject));
+    let instant = crowd.iter().map(|it| it.period.start).fold(start, u64::max);
+    crowd.retain(|it| instant < it.period.end);
+    let is_crowded = crowd.len() >= OVERLAPS_MAX;
+    crowd.iter_mut().for_each(|it| it.is_crowded |= is_crowded);
+    is_crowded
 }
 
 fn bytes_of(own: &[Entry]) -> usize {
@@ -71,9 +86,17 @@ impl State {
         let is_large = |entry: &Entry| entry.is_active() && entry.bytes() > large_bytes;
         (self.bytes, self.clock) = (self.bytes - bytes_of(own), self.clock + 1);
         edit(own, self.clock);
-        // A large table that was read only once must not displace the tables of limits.
-        let worth = |it: &Entry| (it.is_reused() || !is_large(it), it.used);
-        let rank = |it: &Entry| (it.bytes() <= self.share_bytes, !is_large(it), worth(it));
+        // Crowded tables, and large ones that were read only once, must not displace other limits.
+        let worth = |it: &Entry| (!it.is_crowded && (it.is_reused() || !is_large(it)), it.used);
+        let rank = |it: &Entry| {
+            let is_crowded = it.is_crowded && it.is_active();
+            (
+                it.bytes() <= self.share_bytes,
+                !is_crowded,
+                !is_large(it),
+                worth(it),
+            )
+        };
         while bytes_of(own) > self.share_bytes {
             match (0..own.len()).min_by_key(|at| rank(&own[*at])) {
                 Some(at) if is_large(&own[at]) => own[at].evict(),
@@ -222,8 +245,7 @@ impl TotalsCache {
             state.edit(tenant, |own, _| {
                 own.retain_mut(|entry| {
                     entry.unread += changes.len() as i64;
-                    let lines = entry.table.as_ref().map_or(0, |table| table.all.count);
-                    entry.unread <= UNREAD_MIN.max(lines / 2)
+                    entry.unread <= UNREAD_MIN.max(entry.lines() / 2)
                 });
                 for change in changes {
                     change.each_line(|line, sign| {

@@ -21,8 +21,10 @@ const BEHIND_MS_MAX: u64 = 30_000;
 /// Beyond this many recent rows, a table that reads still use is copied.
 const RECENT_ROWS_MAX: u32 = if cfg!(test) { 2 } else { 4_096 };
 /// The memory of an entry, with its tenant's share of the map, and of each text of its subject.
-const ENTRY_BYTES: usize = 448;
+const ENTRY_BYTES: usize = 464;
 const TEXT_BYTES: usize = 48;
+/// The scans before a crowded entry gets its table.
+const CROWDED_SCANS: u32 = 8;
 /// The most scans between two attempts to seed a table.
 pub(super) const BACKOFF_SCANS_MAX: u32 = 256;
 
@@ -52,6 +54,10 @@ pub(super) struct Entry {
     /// The changes that wait while reads use the table.
     recent: Option<Box<Table>>,
     moving: Option<Box<Move>>,
+    /// The table before its last copy. There is no further copy while reads still use this one.
+    former: Weak<Table>,
+    /// Whether this is one of many similar entries, as with a period per user.
+    pub(super) is_crowded: bool,
     /// The scans before a missing table is seeded, now and after the next eviction.
     pub(super) scans_left: u32,
     pub(super) backoff_scans: u32,
@@ -63,14 +69,16 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    pub(super) fn new(need: &Need<'_>, scans_left: u32) -> Self {
+    pub(super) fn new(need: &Need<'_>, is_crowded: bool) -> Self {
         Self {
             subject: Arc::new(need.subject()),
             period: need.period.clone(),
             table: None,
             recent: None,
             moving: None,
-            scans_left,
+            former: Weak::new(),
+            is_crowded,
+            scans_left: if is_crowded { CROWDED_SCANS } else { 0 },
             backoff_scans: 1,
             hits: 0,
             used: 0,
@@ -84,6 +92,11 @@ impl Entry {
         let texts = (texts.chain([&of.meter])).map(|text| TEXT_BYTES + text.len());
         let tables = [self.table.as_deref(), self.recent.as_deref(), later].into_iter();
         ENTRY_BYTES + texts.sum::<usize>() + tables.flatten().map(Table::bytes).sum::<usize>()
+    }
+
+    /// The lines that a new seeding would scan, at least.
+    pub(super) fn lines(&self) -> i64 {
+        self.table.as_ref().map_or(0, |table| table.all.count)
     }
 
     /// Whether commits must update the entry.
@@ -114,7 +127,12 @@ impl Entry {
         let (mut covered, mut is_due) = (period.start..period.start, true);
         if let Some(table) = &mut self.table {
             let is_free = Arc::strong_count(table) == 1;
-            if let Some(rows) = (self.recent).take_if(|it| is_free || it.len() > RECENT_ROWS_MAX) {
+            let may_copy = self.former.strong_count() == 0;
+            let is_ripe = |rows: &mut Box<Table>| may_copy && rows.len() > RECENT_ROWS_MAX;
+            if let Some(rows) = self.recent.take_if(|rows| is_free || is_ripe(rows)) {
+                if !is_free {
+                    self.former = Arc::downgrade(table);
+                }
                 Arc::make_mut(table).add_all(&rows, 1);
             }
             if self.recent.is_none() && table.is_sparse() {

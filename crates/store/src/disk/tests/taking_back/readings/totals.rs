@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::*;
 use crate::disk::run::Run;
+use crate::disk::totals::Need;
 use headcount_model::{LimitMeasure, Scope, TotalsOf};
 
 const ALWAYS: [u64; 2] = [0, u64::MAX];
@@ -283,6 +284,51 @@ fn neither_a_period_per_user_nor_an_oversized_table_evicts_others() {
         assert!(known.is_warm(&store, 1, &plain));
         assert!(known.is_warm(&store, 2, &sum(ALWAYS, "d=8")));
     }
+}
+
+#[test]
+fn several_tenants_with_a_period_per_user_evict_only_each_other() {
+    let ((mut store, mut known), limit) = (store_of(512 << 10), sum(ALWAYS, "d=7"));
+    let posts = [0, 1, 2].map(|at| users(at, 0..200)).concat();
+    known.commit(&mut store, &[posts, users(3, 0..9)].concat());
+    assert_eq!([(); 2].map(|()| known.spend(&store, 3, &limit)), [0, 0]);
+    for at in 0..3 {
+        for user in 0..7 {
+            let own = sum([0, (99 + 26 * user) * HOUR_MS], &format!("d={user}"));
+            (0..10).for_each(|_| _ = known.spend(&store, at, &own));
+        }
+    }
+    assert!(known.is_warm(&store, 3, &limit));
+}
+
+#[test]
+fn the_past_minutes_of_a_rate_limit_do_not_displace_a_quota() {
+    let ((mut store, mut known), quota) = (store_of(16 << 20), sum(ALWAYS, "d=7"));
+    known.commit(&mut store, &users(1, 0..300));
+    known.spend(&store, 1, &quota);
+    for minute in 0..200 {
+        let rate = sum([minute, minute + 1].map(|at| at * 60_000), "d=7");
+        assert_eq!([(); 2].map(|()| known.spend(&store, 1, &rate)), [0, 0]);
+    }
+    assert!(known.is_warm(&store, 1, &quota));
+    assert_eq!(known.spend(&store, 1, &sum([0, 99 * HOUR_MS], "d=7")), 0);
+}
+
+#[test]
+fn slow_reads_keep_at_most_one_former_copy_of_a_table() {
+    let ((mut store, mut known), limit) = (store_of(16 << 20), sum(ALWAYS, "d=7"));
+    known.commit(&mut store, &users(1, 0..9));
+    known.spend(&store, 1, &limit);
+    let lease = |round: u32| {
+        known.commit(&mut store, &users(1, 9 * round..9 * round + 9));
+        known.spend(&store, 1, &sum(ALWAYS, &format!("d={}", 9 * round)));
+        let needs = [(0, Need::of_scope(&limit[0]))];
+        let mut leases = store.shared.totals.lease(&tenant(1), needs, true);
+        leases.pop().and_then(|lease| lease.table).expect("warm")
+    };
+    let tables: Vec<_> = (1..7).map(lease).collect();
+    let copies: BTreeSet<_> = tables.iter().map(Arc::as_ptr).collect();
+    assert_eq!(copies.len(), 2);
 }
 
 #[test]
