@@ -232,7 +232,7 @@ pub struct StoreArgs {
     #[command(flatten)]
     pub dir: DataDirArgs,
     /// Memory for storage. Up to half buffers recent items; the rest holds filters and
-    /// cached counts. This is not a cap: with readings, each MiB can cost up to 3.5 MiB.
+    /// cached counts. This is not a cap: with readings, each MiB can cost up to 4 MiB.
     #[arg(long, env, value_name = "SIZE", default_value = "128MiB",
           value_parser = size("MiB", MIB..=MEMORY_BYTES_MAX))]
     pub memory_mb: usize,

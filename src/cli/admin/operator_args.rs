@@ -88,9 +88,9 @@ pub struct RemakeQueueArgs {
 pub enum ClusterCommand {
     /// Make nodes trust only messages signed with the cluster secret.
     ///
-    /// A new cluster is sealed from the start. Run this command on a cluster created by a release
-    /// that did not sign messages, after upgrading all nodes. Until then, anyone who can publish on
-    /// the broker can make nodes send the cluster secret to any address.
+    /// A new cluster with a secret is sealed from the start. Run this command on a cluster created
+    /// by a release that did not sign messages, after upgrading all nodes. Until then, anyone who
+    /// can publish on the broker can make nodes send the cluster secret to any address.
     ///
     /// Nodes that do not sign cannot join a sealed cluster, so upgrade or retire them first. The
     /// command is refused while such a node runs.

@@ -181,7 +181,7 @@ Users who spent tokens this month, for each tenant:
     /// Only events (items with a time) are counted, and the period may have at most 100 steps. The
     /// exit status is 0 only if the result meets --consistency.
     #[command(after_help = "\
-Retention by month:
+User retention by month:
   headcount cohorts acme --from 2025-01-01 --to 2026-01-01 --step month
 
 Counts by week, for a spreadsheet:
