@@ -34,8 +34,6 @@ pub fn fuzz(bytes: &[u8]) {
         assert_eq!(Manifest::decode(&manifest.encode()), Ok(manifest));
     }
     if let Ok(line) = format::entries::Line::decode(bytes) {
-        let slow = format::entries::Line::deserialize(&String::from_utf8_lossy(bytes));
-        assert_eq!(slow.as_ref(), Ok(&line));
         let mut again = Vec::new();
         line.encode("t", &mut again);
         assert_eq!(format::entries::Line::decode(&again), Ok(line));

@@ -12,21 +12,20 @@
 //! | rest | the tenant |
 
 use std::borrow::Cow;
-use std::fmt::{self, Write as _};
+use std::fmt;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Seek, SeekFrom, Write};
-use std::ops::Range;
+use std::num::NonZeroI8;
+use std::ops::{Not, Range};
 use std::path::Path;
 
 use flate2::read::GzDecoder;
 use flate2::{Compression, GzBuilder};
 use headcount_calendar::{Numbers, UtcTime, parse_instant_ms};
-use headcount_model::{Decimal, JsonWriter, Version};
+use headcount_model::{Decimal, Version, VersionParts};
 use serde::de::{MapAccess, Visitor};
-use serde::{Deserialize, Deserializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use smallvec::SmallVec;
-
-use super::scan::plain_line;
 
 /// The uncompressed size at which a block is full.
 pub(crate) const BLOCK_BYTES: usize = 1 << 20;
@@ -96,6 +95,37 @@ struct Decoded<'a> {
     missing: bool,
 }
 
+#[derive(Serialize)]
+struct Encoded<'a> {
+    tenant: &'a str,
+    id: Option<&'a str>,
+    #[serde(serialize_with = "rfc_3339")]
+    time: UtcTime,
+    revision: u64,
+    #[serde(serialize_with = "values_of")]
+    values: &'a VersionParts<'a>,
+    #[serde(serialize_with = "dimensions_of")]
+    dimensions: &'a VersionParts<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sign: Option<NonZeroI8>,
+    #[serde(skip_serializing_if = "Not::not")]
+    voided: bool,
+    #[serde(skip_serializing_if = "Not::not")]
+    missing: bool,
+}
+
+fn rfc_3339<S: Serializer>(time: &UtcTime, to: S) -> Result<S::Ok, S::Error> {
+    to.collect_str(time)
+}
+
+fn values_of<S: Serializer>(parts: &VersionParts<'_>, to: S) -> Result<S::Ok, S::Error> {
+    to.collect_map(parts.value_texts())
+}
+
+fn dimensions_of<S: Serializer>(parts: &VersionParts<'_>, to: S) -> Result<S::Ok, S::Error> {
+    to.collect_map(parts.dimensions())
+}
+
 pub(crate) fn time_ms(text: &str) -> Result<u64, String> {
     let ms = parse_instant_ms(text, Numbers::Plain, None).map_err(|why| format!("time {why}"))?;
     Ok(ms.cast_unsigned())
@@ -104,11 +134,6 @@ pub(crate) fn time_ms(text: &str) -> Result<u64, String> {
 impl Line {
     pub(crate) fn decode(json: &[u8]) -> Result<Self, String> {
         let json = str::from_utf8(json).map_err(|error| error.to_string())?;
-        plain_line(json).map_or_else(|| Self::deserialize(json), Ok)
-    }
-
-    /// Like [`Self::decode`], without the fast path.
-    pub(crate) fn deserialize(json: &str) -> Result<Self, String> {
         let mut line: Decoded<'_> =
             serde_json::from_str(json).map_err(|error| error.to_string())?;
         let values = line.values.0.iter().map(|(meter, text)| {
@@ -128,21 +153,21 @@ impl Line {
     }
 
     pub(crate) fn encode(&self, tenant: &str, lines: &mut Vec<u8>) {
-        let (mut json, parts) = (JsonWriter::new(lines), self.version.parts());
-        json.raw(r#"{"tenant":"#).string(tenant).raw(",");
-        json.reading(self.id.as_deref(), &UtcTime(parts.time_ms), &parts);
-        match self.sign {
-            0 => {}
-            1 => _ = json.raw(r#","sign":1"#),
-            sign => _ = write!(json, r#","sign":{sign}"#),
-        }
-        if self.voided {
-            json.raw(r#","voided":true"#);
-        }
-        if self.missing {
-            json.raw(r#","missing":true"#);
-        }
-        json.raw("}\n");
+        let parts = self.version.parts();
+        let line = Encoded {
+            tenant,
+            id: self.id.as_deref(),
+            time: UtcTime(parts.time_ms),
+            revision: parts.revision,
+            values: &parts,
+            dimensions: &parts,
+            sign: NonZeroI8::new(self.sign),
+            voided: self.voided,
+            missing: self.missing,
+        };
+        // All keys are strings, and writing to a vector cannot fail.
+        let _ = serde_json::to_writer(&mut *lines, &line);
+        lines.push(b'\n');
     }
 }
 

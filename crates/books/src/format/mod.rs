@@ -6,5 +6,4 @@ pub(crate) mod charge;
 pub(crate) mod entries;
 pub(crate) mod index;
 pub(crate) mod manifest;
-pub(crate) mod scan;
 pub(crate) mod totals;
