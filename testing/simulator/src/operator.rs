@@ -1,5 +1,5 @@
-//! The operator of a cluster: follows the manual after a loss, for a backup, and to
-//! remove a counter.
+//! The operator of a cluster: follows the manual after a loss, for an orphaned lock, for a backup,
+//! and to remove a counter.
 //!
 //! Invariant: the operator accepts only the losses in the coordinator's plan.
 
@@ -108,6 +108,20 @@ async fn accept(cluster: &SimCluster, coordinator: usize) -> bool {
         plan.missing, plan.loss_ids
     ));
     false
+}
+
+/// Deletes the founding lock and the counters' generation locks, if a lost broker node has orphaned
+/// them (docs/operating/repairs.md). The spend lock must recover without an operator.
+pub(crate) fn delete_orphaned_locks(cluster: &SimCluster) {
+    let counters = cluster.names_with_former().into_iter();
+    let locks = counters.map(|name| format!("headcount.generation-lock.{name}"));
+    for lock in locks.chain(["headcount.founding-lock".to_owned()]) {
+        if cluster.broker.is_orphan(&lock) {
+            let world = &cluster.world;
+            world.tell(format_args!("operator: deletes the orphaned {lock}"));
+            cluster.broker.delete_queue(&lock);
+        }
+    }
 }
 
 /// Requests a backup. The counter must either refuse or have all data acknowledged so far.

@@ -234,6 +234,14 @@ impl Node {
         }
     }
 
+    /// Whether `queue` is an exclusive queue of a connection to a lost host.
+    #[must_use]
+    pub fn is_orphan(&self, queue: &str) -> bool {
+        let state = self.0.lock();
+        let is_lost = |owner| state.lost.values().flatten().any(|lost| *lost == owner);
+        state.broker.owner(queue).is_some_and(is_lost)
+    }
+
     /// A client's latest connection that has declared a queue.
     fn declarer(&self, client: &str, queue: &str) -> Option<Arc<Wire>> {
         let state = self.0.lock();

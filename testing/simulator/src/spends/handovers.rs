@@ -1,7 +1,7 @@
 //! Takes the lock's holder away from a healthy cluster, in one way after the other.
 //!
-//! Invariant: without an operator, every running coordinator decides spends again within
-//! [`RESUME_MAX`], even if the fault lasts.
+//! Invariant: every running coordinator decides spends again within [`RESUME_MAX`], even if the
+//! fault lasts. No operator touches the spend lock.
 
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use tokio::time::{sleep, timeout};
 use super::{LOCK_QUEUE, decides, duels, holder};
 use crate::broker::{confirming, publish};
 use crate::cluster::{BROKER, SimCluster, coordinator_name};
+use crate::operator::delete_orphaned_locks;
 
 /// The longest outage of spends that the manual allows.
 const RESUME_MAX: Duration = Duration::from_secs(30);
@@ -71,6 +72,7 @@ impl Handover {
                     return world.violated("the holder has not declared the lock's queue");
                 };
                 broker.lose_host(&host);
+                delete_orphaned_locks(cluster);
                 if world.happens(50) {
                     cluster.kill_coordinator(number, true);
                 }

@@ -213,9 +213,14 @@ impl Broker {
         queue.map_or(0, |queue| queue.ready.len() as u32)
     }
 
+    /// The connection that owns an exclusive queue.
+    pub(crate) fn owner(&self, name: &str) -> Option<ConnectionId> {
+        self.queues.get(name)?.kind.owner
+    }
+
     /// Refuses another connection's exclusive queue.
     pub(crate) fn check_owner(&self, connection: ConnectionId, name: &str) -> Result<(), Refusal> {
-        match self.queues.get(name).and_then(|queue| queue.kind.owner) {
+        match self.owner(name) {
             Some(owner) if owner != connection => Err(Refusal::locked(name)),
             _ => Ok(()),
         }
