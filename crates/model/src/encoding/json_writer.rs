@@ -1,4 +1,4 @@
-//! Writes the rows of large JSON texts: lists of readings, invoice runs, and the books.
+//! Writes the rows of large JSON texts: lists of readings and invoice runs.
 //!
 //! Invariant: strings are escaped exactly as by `serde_json`. Unlike a derived `Serialize`, a
 //! caller writes fixed keys and numbers without a scan for escapes.
