@@ -132,7 +132,7 @@ const STAGES: [Stage; 42] = [
     ("contract", Check, "rabbitmq"),
     ("clients", Check, "clients web http-clients"),
     ("browser", Check, "http-clients playwright"),
-    ("cluster", Check, "rabbitmq http-clients"),
+    ("cluster", Check, "rabbitmq promtool http-clients"),
     ("simulator", Check, ""),
     // After the simulator, whose build in `.ci/run` would slow these tests down.
     ("lost-node", Check, "rabbitmq-4"),
@@ -161,7 +161,7 @@ const STAGES: [Stage; 42] = [
     ("litellm", All, "litellm"),
     ("plain-import", All, ""),
     ("rabbitmq-3", All, "rabbitmq promtool http-clients"),
-    ("rabbitmq-4", All, "rabbitmq-4 http-clients"),
+    ("rabbitmq-4", All, "rabbitmq-4 promtool http-clients"),
     ("cluster-variants", All, "rabbitmq-4 haproxy"),
     ("cluster-long", All, "rabbitmq-4 promtool"),
     ("kubernetes", All, "rabbitmq kubernetes"),
