@@ -155,7 +155,13 @@ impl Arrivals {
                 judged.extend(new.iter().cloned());
             }
         }
-        Ok(harm)
+        let backups = Vec::from_iter(stores.iter().map(|store| (store.part, store.taken_at_ms)));
+        match half_admitted(&heard, &backups) {
+            Some(other) if !harm.is_none() => {
+                Err(format!("{} is joining with the same backup", other.name))
+            }
+            _ => Ok(harm),
+        }
     }
 
     /// Finds a complete counter that has the store's batches or, failing that, has drained its
@@ -316,6 +322,21 @@ fn backup_ms(node: &Announcement) -> Option<u64> {
     node.services.first()?.backup_ms
 }
 
+/// Finds an arriving counter whose node has the same `backups` (partition and time), and is already
+/// admitted with one of them. A node's stores share one verdict but announce it separately.
+/// Meanwhile, if its partitions are from different backups, one would seem to harm the other.
+fn half_admitted<'h>(heard: &'h Heard, backups: &[(usize, u64)]) -> Option<&'h Announcement> {
+    let same = backups.iter().flat_map(|(part, taken_at_ms)| {
+        let counters = heard.get(part).into_iter().flatten();
+        counters.filter(|counter| backup_ms(counter) == Some(*taken_at_ms))
+    });
+    let (arriving, admitted): (Vec<_>, Vec<_>) = same.partition(|counter| counter.is_arriving());
+    let found = arriving
+        .into_iter()
+        .find(|counter| admitted.iter().any(|other| other.url == counter.url));
+    found.map(|counter| &**counter)
+}
+
 /// Selects the counters that the backup must not harm, largest first: the complete counters, or all
 /// admitted ones if none is complete. `None` if a counter was admitted with this backup.
 fn concerned(counters: &[Arc<Announcement>], taken_at_ms: u64) -> Option<Vec<&Announcement>> {
@@ -395,23 +416,26 @@ mod tests {
     use super::*;
     use headcount_log_amqp::{Role, ServiceClaim};
 
-    /// Runs `concerned` for a backup taken at time 50. Each name encodes a counter's properties.
-    fn concerned_of(names: &[&str]) -> Option<Vec<String>> {
-        let counter = |name: &&str| {
-            let claim = ServiceClaim {
-                backup_ms: Some(if name.contains("same") { 50 } else { 40 }),
-                arriving: name.contains("arriving"),
-                ..ServiceClaim::default()
-            };
-            Arc::new(Announcement {
-                role: Role::Counter,
-                name: (*name).to_owned(),
-                complete: !name.contains("wiped"),
-                items: u64::from(name.contains("full")),
-                services: vec![claim],
-                ..Announcement::default()
-            })
+    /// The name encodes the counter's properties. Its first word is the node.
+    fn counter(name: &&str) -> Arc<Announcement> {
+        let claim = ServiceClaim {
+            backup_ms: Some(if name.contains("same") { 50 } else { 40 }),
+            arriving: name.contains("arriving"),
+            ..ServiceClaim::default()
         };
+        Arc::new(Announcement {
+            role: Role::Counter,
+            name: (*name).to_owned(),
+            url: name.split(' ').take(1).collect(),
+            complete: !name.contains("wiped"),
+            items: u64::from(name.contains("full")),
+            services: vec![claim],
+            ..Announcement::default()
+        })
+    }
+
+    /// Runs `concerned` for a backup taken at time 50.
+    fn concerned_of(names: &[&str]) -> Option<Vec<String>> {
         let counters = Vec::from_iter(names.iter().map(counter));
         let concerned = concerned(&counters, 50)?;
         Some(concerned.iter().map(|node| node.name.clone()).collect())
@@ -423,5 +447,21 @@ mod tests {
         assert_eq!(concerned_of(&all).expect("compared"), ["full", "behind"]);
         assert_eq!(concerned_of(&all[..2]).expect("compared"), ["wiped"]);
         assert_eq!(concerned_of(&["full", "same"]), None);
+    }
+
+    #[test]
+    fn a_refusal_waits_only_for_a_node_that_is_half_admitted_with_the_same_backups() {
+        let found = |first: &str, second: &str| {
+            let heard = Heard::from([(0, vec![counter(&first)]), (1, vec![counter(&second)])]);
+            half_admitted(&heard, &[(0, 40), (1, 50)]).map(|counter| counter.name.clone())
+        };
+        let second = "c2 same arriving";
+        assert_eq!(found("c2", second).as_deref(), Some(second));
+        // Two nodes with a harmful backup must not wait for each other.
+        assert_eq!(found("c2 arriving", second), None);
+        assert_eq!(found("c3", second), None, "another node");
+        assert_eq!(found("c2 same", second), None, "another first backup");
+        assert_eq!(found("c2", "c2 arriving"), None, "another second backup");
+        assert_eq!(found("c2", "c2 same"), None, "admitted as a whole");
     }
 }
