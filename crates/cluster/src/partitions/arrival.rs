@@ -6,29 +6,24 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::join_all;
-use futures_util::stream::FuturesUnordered;
-use futures_util::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::layout::Parts;
+use super::witness::{Witness, first_behind, first_with_history};
 use crate::remotes::Connect;
 use headcount_counter::MergeHarm;
 use headcount_log_amqp::{
     AmqpOptions, Announcement, HistoryCheck, HistoryVerdict, publish_barrier, survey_counters,
 };
 use headcount_model::{CounterName, ErasedTenants, Horizon};
-use headcount_rpc::{ColdEpochs, Peer, QueryError, ReadRequirement, erased_tenants};
+use headcount_rpc::{Peer, QueryError, erased_tenants};
 
 /// The most partitions that are surveyed concurrently. Each survey opens a broker connection.
 const SURVEYS_MAX: usize = 16;
-/// How long a counter that is behind gets to apply the batches of a restored store.
-const COVER_WAIT: Duration = Duration::from_secs(2);
-/// How long the counters get to apply their queues, in each attempt.
-const BARRIER_WAIT: Duration = Duration::from_secs(20);
 
 /// A restored store that is not admitted yet.
 #[derive(Clone)]
@@ -53,9 +48,6 @@ pub struct Arrivals {
 
 /// The announced counters of each surveyed partition.
 type Heard = BTreeMap<usize, Vec<Arc<Announcement>>>;
-
-/// A counter whose items a merge must not harm.
-type Witness = Arc<dyn Peer>;
 
 /// The counters of a partition that a restored store is compared with.
 #[derive(Default)]
@@ -165,27 +157,15 @@ impl Arrivals {
     }
 
     /// Finds a complete counter that has the store's batches or, failing that, has drained its
-    /// queue. A lagging counter would mistake the cluster's own backup for a fork.
+    /// queue.
     async fn up_to_date(&self, store: &Arriving, complete: &[Witness]) -> Result<Witness, String> {
-        let whole = ReadRequirement {
-            whole_position: true,
-            cold: ColdEpochs::Digest,
-            ..ReadRequirement::default()
-        };
-        let own = store.counter.coverage(&whole).await;
-        let batches = ReadRequirement {
-            batches: own.map_err(failed(&*store.counter))?.covered,
-            ..within(COVER_WAIT)
-        };
-        if let Some(live) = first_to_cover(complete, &batches).await {
+        let holder = first_with_history(complete, &*store.counter).await;
+        if let Some(live) = holder.map_err(failed(&*store.counter))? {
             return Ok(live);
         }
         let amqp = self.parts.borrow()[store.part].amqp_of_all(&self.amqp);
-        let barrier = ReadRequirement {
-            barriers: vec![publish_barrier(amqp).await.map_err(|why| why.to_string())?],
-            ..within(BARRIER_WAIT)
-        };
-        let live = first_to_cover(complete, &barrier).await;
+        let barrier = publish_barrier(amqp).await.map_err(|why| why.to_string())?;
+        let live = first_behind(complete, barrier).await;
         live.ok_or_else(|| "no complete counter has caught up with its queue".to_owned())
     }
 
@@ -361,33 +341,6 @@ async fn horizon(counter: &dyn Peer) -> Result<Horizon, String> {
 
 fn failed(counter: &dyn Peer) -> impl Fn(QueryError) -> String {
     move |error| format!("{}: {error}", counter.name())
-}
-
-/// A requirement that waits up to `wait` and requests no position.
-fn within(wait: Duration) -> ReadRequirement {
-    ReadRequirement {
-        wait,
-        cold: ColdEpochs::Omitted,
-        ..ReadRequirement::default()
-    }
-}
-
-/// The first of the witnesses to cover a requirement.
-async fn first_to_cover(witnesses: &[Witness], requirement: &ReadRequirement) -> Option<Witness> {
-    let mut answers = FuturesUnordered::new();
-    for witness in witnesses {
-        answers.push(
-            witness
-                .coverage(requirement)
-                .map(move |answer| (witness, answer)),
-        );
-    }
-    while let Some((witness, answer)) = answers.next().await {
-        if answer.is_ok_and(|coverage| coverage.is_full()) {
-            return Some(Arc::clone(witness));
-        }
-    }
-    None
 }
 
 /// The tenants that any of the witnesses has erased.

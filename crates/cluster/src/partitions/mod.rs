@@ -11,6 +11,7 @@ mod partition_move;
 mod renaming;
 mod retirement;
 mod scheme_watch;
+mod witness;
 
 pub use arrival::{Arrivals, Arriving};
 pub use layout::{
