@@ -5,6 +5,7 @@
 use std::fmt;
 
 use jiff::Timestamp;
+use serde::{Serialize, Serializer};
 
 /// Unix milliseconds, displayed as an RFC 3339 timestamp in UTC. A whole second has no fraction.
 #[derive(Debug, Clone, Copy)]
@@ -15,6 +16,12 @@ impl fmt::Display for UtcTime {
         let time = Timestamp::from_millisecond(self.0.cast_signed()).unwrap_or_default();
         let digits = if self.0.is_multiple_of(1_000) { 0 } else { 3 };
         write!(formatter, "{time:.digits$}")
+    }
+}
+
+impl Serialize for UtcTime {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_str(self)
     }
 }
 

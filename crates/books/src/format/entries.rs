@@ -99,7 +99,6 @@ struct Decoded<'a> {
 struct Encoded<'a> {
     tenant: &'a str,
     id: Option<&'a str>,
-    #[serde(serialize_with = "rfc_3339")]
     time: UtcTime,
     revision: u64,
     #[serde(serialize_with = "values_of")]
@@ -112,10 +111,6 @@ struct Encoded<'a> {
     voided: bool,
     #[serde(skip_serializing_if = "Not::not")]
     missing: bool,
-}
-
-fn rfc_3339<S: Serializer>(time: &UtcTime, to: S) -> Result<S::Ok, S::Error> {
-    to.collect_str(time)
 }
 
 fn values_of<S: Serializer>(parts: &VersionParts<'_>, to: S) -> Result<S::Ok, S::Error> {

@@ -1,6 +1,6 @@
 //! Writes the rows of large JSON texts: lists of readings and invoice runs.
 //!
-//! Invariant: strings are escaped exactly as by `serde_json`. Unlike a derived `Serialize`, a
+//! Invariant: `serde_json` escapes every string that needs it. Unlike a derived `Serialize`, a
 //! caller writes fixed keys and numbers without a scan for escapes.
 
 use std::fmt::{self, Write};
@@ -32,30 +32,16 @@ impl<'b> JsonWriter<'b> {
 
     /// Appends a string, quoted and escaped.
     pub fn string(&mut self, text: &str) -> &mut Self {
-        self.raw("\"");
         // Without an early exit, the compiler checks many bytes at once.
         if text
             .bytes()
             .fold(false, |any, byte| any | needs_escape(byte))
         {
-            text.bytes().for_each(|byte| self.escape(byte));
-        } else {
-            self.raw(text);
+            // Writing a string to a `Vec` cannot fail.
+            let _ = serde_json::to_writer(&mut *self.0, text);
+            return self;
         }
-        self.raw("\"")
-    }
-
-    fn escape(&mut self, byte: u8) {
-        match byte {
-            b'"' | b'\\' => self.0.extend([b'\\', byte]),
-            0x08 => self.0.extend(br"\b"),
-            0x0c => self.0.extend(br"\f"),
-            b'\n' => self.0.extend(br"\n"),
-            b'\r' => self.0.extend(br"\r"),
-            b'\t' => self.0.extend(br"\t"),
-            b' '.. => self.0.push(byte),
-            _ => _ = write!(self, "\\u{byte:04x}"),
-        }
+        self.raw("\"").raw(text).raw("\"")
     }
 
     /// Appends a string, or null.

@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use axum::extract::State;
-use serde::{Serialize, Serializer};
+use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::meter_reads::{MeterReads, ReservedRead};
@@ -33,10 +33,6 @@ const LIMIT_DEFAULT: usize = 1_000;
 /// A date that precedes every reading, in every time zone.
 pub(crate) const BEGINNING: &str = "1969-01-01";
 
-pub(super) fn rfc_3339<S: Serializer>(time: &UtcTime, to: S) -> Result<S::Ok, S::Error> {
-    to.collect_str(time)
-}
-
 /// An effective version of a reading. If an id's meters were posted in different versions, the id
 /// has one entry per version.
 #[derive(Debug, Serialize, ToSchema)]
@@ -46,7 +42,6 @@ pub(crate) struct ListedReading<'a> {
     id: Option<&'a str>,
     /// The reading's time, in UTC.
     #[schema(value_type = String, format = DateTime)]
-    #[serde(serialize_with = "rfc_3339")]
     time: UtcTime,
     /// The reading's revision.
     revision: u64,

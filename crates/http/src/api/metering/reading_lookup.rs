@@ -10,7 +10,6 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::meter_reads::MeterReads;
-use super::reading_list::rfc_3339;
 use crate::api::openapi_types::{
     IdParam, KeyProblems, LongQueryProblems, ReadProblems, TenantParam,
 };
@@ -32,7 +31,6 @@ pub(crate) struct Counting<'a> {
     value: Decimal,
     /// The reading's time, in UTC.
     #[schema(value_type = String, format = DateTime)]
-    #[serde(serialize_with = "rfc_3339")]
     time: UtcTime,
     /// The reading's revision.
     revision: u64,
