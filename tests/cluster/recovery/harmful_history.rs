@@ -5,6 +5,9 @@
 
 use std::path::Path;
 
+use lapin::options::QueueDeclareOptions;
+use lapin::types::FieldTable;
+use lapin::{Connection, ConnectionProperties};
 use reqwest::Method;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -181,8 +184,8 @@ async fn a_backup_of_the_cluster_joins_it_and_undoes_nothing() {
     cluster.replicas_hold(60).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_completes_an_erasure_that_only_one_partition_has() {
+/// Two counters, not yet started, whose backup has the erasure of `left` only in partition 1.
+async fn restored_from_a_torn_backup() -> Cluster {
     let node = Node::start(&["--partitions", "2"]);
     node.post(&items("left", 0, 1_000)).await;
     node.post(&items("asd", 0, 100)).await;
@@ -190,13 +193,48 @@ async fn a_cluster_completes_an_erasure_that_only_one_partition_has() {
     erase(node.url(), &["left"]);
     let later = backup(node.url(), &[]);
     Cluster::copy_dir(&later.path().join("p1of2"), &torn.path().join("p1of2"));
-    let mut cluster = Cluster::prepare(pair());
+    let cluster = Cluster::prepare(pair());
     for name in ["c1", "c2"] {
         restore(&cluster, torn.path(), name, "c1,c2");
     }
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_completes_an_erasure_that_only_one_partition_has() {
+    let mut cluster = restored_from_a_torn_backup().await;
     cluster.start_counters();
     cluster.start_coordinators();
     // The first exact answer.
+    cluster.shows(0, "left", 0, "").await;
+    cluster.replicas_hold(100).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_counter_waits_for_a_half_admitted_node_with_the_same_backup() {
+    let mut cluster = restored_from_a_torn_backup().await;
+    // This lock holds back the store of c2 that has the erasure.
+    let lock = "headcount.p1of2.generation-lock.c2-p1";
+    let owner = Connection::connect(&cluster.amqp_url(), ConnectionProperties::default()).await;
+    let owner = owner.expect("connected");
+    let channel = owner.create_channel().await.expect("a channel");
+    let exclusive = QueueDeclareOptions::exclusive();
+    let declared = channel.queue_declare(lock.into(), exclusive, FieldTable::default());
+    declared.await.expect("declared");
+    cluster.start_coordinators();
+    for (name, logged) in [
+        ("c2", "restored history has joined"),
+        ("c1", "c2-p1 is joining with the same backup"),
+    ] {
+        let process = &cluster.start_counter(name, &[]).process;
+        wait::until(logged, async || {
+            let log = process.log();
+            assert!(!log.contains("Nothing was merged"), "{log}");
+            log.contains(logged).then_some(()).ok_or(log)
+        })
+        .await;
+    }
+    cluster.vhost.delete_queue(cluster.broker.node(0), lock);
     cluster.shows(0, "left", 0, "").await;
     cluster.replicas_hold(100).await;
 }
