@@ -123,6 +123,7 @@ mod tests {
         let partitioning = Partitioning::SINGLE;
         let options = DiskOptions {
             memory_bytes_max: 1 << 16,
+            live_epochs_max: 1,
             ..DiskOptions::default()
         };
         let opened = SimDisk::default().open(StoreShape { partitioning }, options);
