@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::layout::Parts;
-use super::witness::{Witness, first_behind, first_with_history};
+use super::witness::{Witness, first_to_apply, first_with_history};
 use crate::remotes::Connect;
 use headcount_counter::MergeHarm;
 use headcount_log_amqp::{
@@ -77,6 +77,51 @@ impl Witnesses {
         }
         Ok(MergeHarm::default())
     }
+
+    /// The counters whose content must be read: all, or only the largest if they are complete.
+    fn required(&self) -> &[Witness] {
+        match self.counters.get(..1) {
+            Some(largest) if self.are_complete => largest,
+            _ => &self.counters,
+        }
+    }
+
+    /// The tenants that any of the counters has erased. The largest counter may be the one that has
+    /// not applied an erasure yet, so the others are asked too, but need not answer.
+    async fn marks(&self) -> Result<ErasedTenants, String> {
+        let mut marks = ErasedTenants::default();
+        for (number, counter) in self.counters.iter().enumerate() {
+            match erased_tenants(&**counter).await {
+                Ok(listed) => marks.extend(listed.iter().cloned()),
+                Err(why) if number < self.required().len() => return Err(failed(&**counter)(why)),
+                Err(_) => {}
+            }
+        }
+        Ok(marks)
+    }
+}
+
+/// What the marks of `tenants` would erase in `partitions`, except marks that the cluster has.
+async fn erasure_harm(
+    partitions: &[Witnesses],
+    tenants: &ErasedTenants,
+) -> Result<MergeHarm, String> {
+    let mut tenants = tenants.clone();
+    for witnesses in partitions {
+        tenants = without(&tenants, &witnesses.marks().await?);
+    }
+    let mut harm = MergeHarm::default();
+    for witnesses in partitions {
+        for live in witnesses.required() {
+            let found = MergeHarm::of_erasure(&**live, &tenants).await;
+            let found = found.map_err(failed(&**live))?;
+            if !found.is_none() {
+                harm.add_all(found);
+                break;
+            }
+        }
+    }
+    Ok(harm)
 }
 
 impl Arrivals {
@@ -139,7 +184,7 @@ impl Arrivals {
                 judged_horizon = own;
             }
             // Erasure marks that the cluster already has cannot cause new harm in any partition.
-            judged.extend(marks(&witnesses.counters).await?.iter().cloned());
+            judged.extend(witnesses.marks().await?.iter().cloned());
             let own = erased_tenants(&*store.counter).await;
             let new = without(&own.map_err(failed(&*store.counter))?, &judged);
             if !new.is_empty() {
@@ -165,7 +210,7 @@ impl Arrivals {
         }
         let amqp = self.parts.borrow()[store.part].amqp_of_all(&self.amqp);
         let barrier = publish_barrier(amqp).await.map_err(|why| why.to_string())?;
-        let live = first_behind(complete, barrier).await;
+        let live = first_to_apply(complete, barrier).await;
         live.ok_or_else(|| "no complete counter has caught up with its queue".to_owned())
     }
 
@@ -178,27 +223,8 @@ impl Arrivals {
     ) -> Result<MergeHarm, String> {
         let all = 0..self.parts.borrow().len();
         self.survey(heard, all.clone().collect()).await?;
-        let (mut partitions, mut tenants) = (Vec::new(), tenants.clone());
-        for part in all {
-            let mut witnesses = self.witnesses(store, heard, part)?.unwrap_or_default();
-            if witnesses.are_complete {
-                witnesses.counters.truncate(1);
-            }
-            tenants = without(&tenants, &marks(&witnesses.counters).await?);
-            partitions.push(witnesses.counters);
-        }
-        let mut harm = MergeHarm::default();
-        for witnesses in partitions {
-            for live in witnesses {
-                let found = MergeHarm::of_erasure(&*live, &tenants).await;
-                let found = found.map_err(failed(&*live))?;
-                if !found.is_none() {
-                    harm.add_all(found);
-                    break;
-                }
-            }
-        }
-        Ok(harm)
+        let each = all.map(|part| Ok(self.witnesses(store, heard, part)?.unwrap_or_default()));
+        erasure_harm(&each.collect::<Result<Vec<_>, String>>()?, tenants).await
     }
 
     /// The harm that the horizon of `store` would do: none if any partition has already reached it.
@@ -343,16 +369,6 @@ fn failed(counter: &dyn Peer) -> impl Fn(QueryError) -> String {
     move |error| format!("{}: {error}", counter.name())
 }
 
-/// The tenants that any of the witnesses has erased.
-async fn marks(witnesses: &[Witness]) -> Result<ErasedTenants, String> {
-    let mut marks = ErasedTenants::default();
-    for counter in witnesses {
-        let listed = erased_tenants(&**counter).await;
-        marks.extend(listed.map_err(failed(&**counter))?.iter().cloned());
-    }
-    Ok(marks)
-}
-
 fn without(tenants: &ErasedTenants, others: &ErasedTenants) -> ErasedTenants {
     let mut rest = ErasedTenants::default();
     rest.extend(
@@ -367,7 +383,11 @@ fn without(tenants: &ErasedTenants, others: &ErasedTenants) -> ErasedTenants {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use headcount_counter::CounterTask;
     use headcount_log_amqp::{Role, ServiceClaim};
+    use headcount_model::{ItemHash, Partition, Partitioning, TenantItems, TenantName};
+    use headcount_store::memory::MemoryStore;
+    use headcount_store::{Store, StoreShape};
 
     /// The name encodes the counter's properties. Its first word is the node.
     fn counter(name: &&str) -> Arc<Announcement> {
@@ -416,5 +436,36 @@ mod tests {
         assert_eq!(found("c2 same", second), None, "another first backup");
         assert_eq!(found("c2", "c2 arriving"), None, "another second backup");
         assert_eq!(found("c2", "c2 same"), None, "admitted as a whole");
+    }
+
+    #[tokio::test]
+    async fn a_mark_is_harmless_if_any_complete_counter_has_it() {
+        let (tenant, partitioning) = (TenantName::new("t").expect("valid"), Partitioning::SINGLE);
+        let holding = |items: TenantItems| -> Witness {
+            let mut store = MemoryStore::new(StoreShape { partitioning });
+            let inserted = store.insert_all(Partition(0), &[items], None);
+            inserted.expect("inserted");
+            store.commit().expect("commits");
+            Arc::new(CounterTask::new("c".into(), 1, store, headcount_log::local().1).1)
+        };
+        let lagging = holding(TenantItems {
+            tenant: tenant.clone().into(),
+            hashes: [ItemHash::of_id("5")].into(),
+        });
+        let current = holding(TenantItems::mark(&tenant, partitioning));
+        let mut marks = ErasedTenants::default();
+        marks.insert(tenant);
+        let harm = async |counters| {
+            let witnesses = Witnesses {
+                counters,
+                are_complete: true,
+                are_same_service: true,
+            };
+            let harm = erasure_harm(&[witnesses], &marks).await;
+            harm.expect("answers").to_string()
+        };
+        let alone = harm(vec![Arc::clone(&lagging)]).await;
+        assert_eq!(alone, r#"erase for good 1 item of "t""#);
+        assert_eq!(harm(vec![lagging, current]).await, "");
     }
 }

@@ -53,7 +53,7 @@ pub(super) async fn first_with_history(
 }
 
 /// The first of the witnesses to apply `barrier`, and so everything that was in its queue.
-pub(super) async fn first_behind(witnesses: &[Witness], barrier: BatchId) -> Option<Witness> {
+pub(super) async fn first_to_apply(witnesses: &[Witness], barrier: BatchId) -> Option<Witness> {
     let requirement = &ReadRequirement {
         barriers: vec![barrier],
         wait: BARRIER_WAIT,
