@@ -132,6 +132,7 @@ mod tests {
         store.finish_ingest(&position, true).expect("ingested");
         let (log, deliveries) = headcount_log::local();
         let (task, counter) = CounterTask::new(name.into(), 1, store, deliveries);
+        #[expect(clippy::disallowed_methods, reason = "the task ends with the test")]
         tokio::spawn(task.run());
         let whole = ReadRequirement {
             whole_position: true,
