@@ -75,6 +75,18 @@ impl ColdPages {
             Err(QueryError::cold_epochs_changed())
         }
     }
+
+    /// The epochs of all remaining pages.
+    ///
+    /// # Errors
+    /// As [`Self::next`].
+    pub async fn read_all(mut self, replica: &dyn Replica) -> Result<Requirement, QueryError> {
+        let mut epochs = Requirement::default();
+        while let Some(page) = self.next(replica).await? {
+            epochs.union_with(&page);
+        }
+        Ok(epochs)
+    }
 }
 
 impl QueryError {

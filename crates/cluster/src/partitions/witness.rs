@@ -90,10 +90,7 @@ async fn with_cold_epochs(
 ) -> Result<Requirement, QueryError> {
     let mut batches = coverage.covered;
     if let Some(digest) = coverage.cold {
-        let mut pages = ColdPages::new(*digest);
-        while let Some(page) = pages.next(counter).await? {
-            batches.union_with(&page);
-        }
+        batches.union_with(&ColdPages::new(*digest).read_all(counter).await?);
     }
     Ok(batches)
 }

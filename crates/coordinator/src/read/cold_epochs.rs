@@ -29,11 +29,9 @@ async fn add_cold_epochs(
             counter = member.name,
             "cold epochs of a counter are not known; listing them"
         );
-        cold = Requirement::default();
-        let mut pages = ColdPages::new(digest);
-        while let Some(page) = pages.next(&*member.replica).await? {
-            cold.union_with(&page);
-        }
+        // Both lists can be long, so the wrong guess is freed first.
+        drop(cold);
+        cold = ColdPages::new(digest).read_all(&*member.replica).await?;
     }
     named.union_with(&cold);
     Ok(())
