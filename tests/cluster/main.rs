@@ -28,6 +28,7 @@ mod full_disk;
 #[path = "../common/kinds.rs"]
 mod kinds;
 mod lagging;
+mod lock_owner;
 mod operations;
 mod panics;
 mod partitions;

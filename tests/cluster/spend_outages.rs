@@ -2,9 +2,6 @@
 //!
 //! Invariant: the 503 and the status of every coordinator name the cause, until it is repaired.
 
-use lapin::options::QueueDeclareOptions;
-use lapin::types::FieldTable;
-use lapin::{Connection, ConnectionProperties};
 use tokio::net::TcpSocket;
 
 use crate::broker::Broker;
@@ -13,7 +10,7 @@ use crate::node::run;
 use crate::operations::alerts::Prometheus;
 use crate::operations::status::status_at;
 use crate::tcp_proxy::TcpProxy;
-use crate::wait;
+use crate::{lock_owner, wait};
 use headcount_testkit::certificate::Certificate;
 
 const UNAVAILABLE: &str = "headcount_spends_unavailable";
@@ -68,12 +65,8 @@ async fn an_orphaned_lock_shows_and_alerts_until_it_is_deleted() {
     let mut cluster = start(Setup::new()).await;
     let prometheus = Prometheus::watch(&mut cluster).await;
     // To coordinators, a silent owner looks like an owner on a lost broker node.
-    let owner = Connection::connect(&cluster.amqp_url(), ConnectionProperties::default()).await;
-    let owner = owner.expect("connected");
-    let channel = owner.create_channel().await.expect("a channel");
-    let (queue, exclusive) = (Cluster::SPEND_LOCK, QueueDeclareOptions::exclusive());
-    let declared = channel.queue_declare(queue.into(), exclusive, FieldTable::default());
-    declared.await.expect("declared");
+    let queue = Cluster::SPEND_LOCK;
+    let _owner = lock_owner::hold(&cluster.amqp_url(), &[queue]).await;
     outage_shows(&mut cluster, "orphan").await;
     let alerts = ["HeadcountSpendsUnavailable", "HeadcountSpendsFailing"];
     prometheus.fires(&alerts).await;

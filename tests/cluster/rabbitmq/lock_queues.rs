@@ -2,9 +2,7 @@
 //!
 //! Invariant: `status` fails and names the queue, and the command that it prints is the repair.
 
-use lapin::options::QueueDeclareOptions;
-use lapin::types::FieldTable;
-use lapin::{Connection, ConnectionProperties};
+use lapin::Connection;
 use serde_json::json;
 
 use crate::broker::{Broker, Nodes, PASSWORD, USER};
@@ -12,7 +10,7 @@ use crate::broker_node::major;
 use crate::cluster::{Cluster, Setup};
 use crate::node::{ApiResponse, items, run};
 use crate::operations::status::status;
-use crate::wait;
+use crate::{lock_owner, wait};
 
 const LOCKS: [&str; 2] = ["headcount.founding-lock", "headcount.generation-lock.c1"];
 
@@ -22,19 +20,7 @@ async fn take_locks(cluster: &mut Cluster, node: usize) -> Connection {
     cluster.counter("c1").process.terminate();
     cluster.coordinator(0).process.terminate();
     let url = cluster.vhost.url(cluster.broker.node(node).port());
-    let connection = Connection::connect(&url, ConnectionProperties::default());
-    let connection = connection.await.unwrap();
-    for lock in LOCKS {
-        wait::until("a free lock", async || {
-            let channel = connection.create_channel().await?;
-            let exclusive = QueueDeclareOptions::exclusive();
-            channel
-                .queue_declare(lock.into(), exclusive, FieldTable::default())
-                .await
-        })
-        .await;
-    }
-    connection
+    lock_owner::hold(&url, &LOCKS).await
 }
 
 /// Runs the command in `status` that begins with `start` and has `count` words.

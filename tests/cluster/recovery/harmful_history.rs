@@ -5,16 +5,13 @@
 
 use std::path::Path;
 
-use lapin::options::QueueDeclareOptions;
-use lapin::types::FieldTable;
-use lapin::{Connection, ConnectionProperties};
 use reqwest::Method;
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::cluster::{Cluster, Setup};
 use crate::node::{ApiResponse, Node, items, run};
-use crate::wait;
+use crate::{lock_owner, wait};
 
 const STRONG: &str = "consistency=strong";
 
@@ -215,12 +212,7 @@ async fn a_counter_waits_for_a_half_admitted_node_with_the_same_backup() {
     let mut cluster = restored_from_a_torn_backup().await;
     // This lock holds back the store of c2 that has the erasure.
     let lock = "headcount.p1of2.generation-lock.c2-p1";
-    let owner = Connection::connect(&cluster.amqp_url(), ConnectionProperties::default()).await;
-    let owner = owner.expect("connected");
-    let channel = owner.create_channel().await.expect("a channel");
-    let exclusive = QueueDeclareOptions::exclusive();
-    let declared = channel.queue_declare(lock.into(), exclusive, FieldTable::default());
-    declared.await.expect("declared");
+    let _owner = lock_owner::hold(&cluster.amqp_url(), &[lock]).await;
     cluster.start_coordinators();
     for (name, logged) in [
         ("c2", "restored history has joined"),
