@@ -2,6 +2,7 @@
 //!
 //! Invariant: the description contains no name of a person, host or directory.
 
+use super::results::ABSENT;
 use crate::workspace::{Workspace, output};
 
 /// Names and commands for the header of the report.
@@ -62,7 +63,7 @@ pub fn now(workspace: &Workspace) -> String {
 fn shell(workspace: &Workspace, command: &str) -> String {
     let text = output(&mut workspace.shell(command)).unwrap_or_default();
     match text.trim() {
-        "" => "not there".to_owned(),
+        "" => ABSENT.to_owned(),
         text => text.to_owned(),
     }
 }

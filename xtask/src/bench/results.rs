@@ -12,6 +12,9 @@ use serde_json::Value;
 /// Version of the file format.
 pub const VERSION: u32 = 1;
 
+/// The value of a fact about the machine that is unknown, such as a missing tool's version.
+pub const ABSENT: &str = "not there";
+
 /// All measurements of one run of the command.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Results {
@@ -27,7 +30,8 @@ pub struct Results {
     pub started: String,
     /// Duration in seconds, without building.
     pub seconds: u64,
-    /// For each work that was measured again later: by which command, when, and from which commit.
+    /// For each work that was measured again later: by which command, when, from which commit, and
+    /// how that run's machine differed from `machine`.
     #[serde(default)]
     pub updates: BTreeMap<String, String>,
     /// All measurements.
@@ -82,6 +86,7 @@ impl Results {
     /// Replaces the works that a `later` run has repeated with all their contenders.
     pub fn updated(mut self, later: Self) -> Self {
         let Self {
+            machine,
             command,
             started,
             commit,
@@ -94,9 +99,15 @@ impl Results {
         let is_kept = |run: &Measured| kept.iter().any(|work| work == run.work());
         self.runs.retain(is_kept);
         runs.retain(|new| !is_kept(new));
+        let mut origin = format!("`{command}` on {started} (UTC) from commit `{commit}`");
+        // A tool that the later run lacked had no part in its figures.
+        let differs = |fact: &&(String, String)| fact.1 != ABSENT && !self.machine.contains(fact);
+        let differences = list_facts(machine.iter().filter(differs));
+        if !differences.is_empty() {
+            origin += &format!(", with {differences}");
+        }
         for new in &runs {
-            let origin = format!("`{command}` on {started} (UTC) from commit `{commit}`");
-            self.updates.insert(new.work().to_owned(), origin);
+            self.updates.insert(new.work().to_owned(), origin.clone());
         }
         self.runs.extend(runs);
         self
@@ -155,6 +166,11 @@ impl Results {
     }
 }
 
+/// Facts about a machine as text, such as `cores 2, Rust 1.95.0`.
+pub fn list_facts<'a>(facts: impl Iterator<Item = &'a (String, String)>) -> String {
+    Vec::from_iter(facts.map(|(name, value)| format!("{name} {value}"))).join(", ")
+}
+
 /// Sums up a series; none is of no rounds.
 pub fn summary(series: &Series) -> Option<Summary> {
     let mut values: Vec<f64> = series.values().copied().collect();
@@ -189,6 +205,30 @@ mod tests {
             .map(|run| format!("{} {}", run.key, run.result));
         assert_eq!(Vec::from_iter(runs), ["a/us 1", "a/peer 1", "b/us 2"]);
         assert!(updated.updates.keys().eq(["b"]));
+    }
+
+    #[test]
+    fn a_later_run_names_how_its_machine_differs() {
+        let run = |processor: &str, valkey: &str| {
+            let facts = [("processor", processor), ("cores", "2"), ("Valkey", valkey)];
+            let mut results = Results {
+                machine: facts
+                    .map(|(name, value)| (name.into(), value.into()))
+                    .into(),
+                commit: "abc".into(),
+                ..Results::default()
+            };
+            results.add("a/us", 1, 1.into());
+            results
+        };
+        for (later, end) in [
+            (run("Xeon", "9"), "`abc`"),
+            (run("Xeon", ABSENT), "`abc`"),
+            (run("EPYC", "10"), "`abc`, with processor EPYC, Valkey 10"),
+        ] {
+            let origin = &run("Xeon", "9").updated(later).updates["a"];
+            assert!(origin.ends_with(end), "{origin}");
+        }
     }
 
     fn series(values: &[f64]) -> Series {

@@ -4,7 +4,7 @@
 //! if the lead exceeds the noise and holds in nearly every round.
 
 use super::plan::{Line, Plan, Table};
-use super::results::{Results, Summary, summary};
+use super::results::{Results, Summary, list_facts, summary};
 
 /// The pages that have tables.
 pub const PAGES: [&str; 3] = [
@@ -51,11 +51,7 @@ pub fn fill(page: &str, plan: &Plan, results: &Results) -> Result<String, String
 
 /// The machine and the versions of the contenders.
 fn machine(results: &Results) -> String {
-    let facts = results.machine.iter();
-    let facts: Vec<String> = facts
-        .map(|(name, value)| format!("{name} {value}"))
-        .collect();
-    format!("Measured with: {}.\n", facts.join(", "))
+    format!("Measured with: {}.\n", list_facts(results.machine.iter()))
 }
 
 /// A table with the median of each figure. It omits lines that were not measured.
