@@ -396,7 +396,7 @@ export class Client {
     throw new RequestError("the response is not from Headcount", { status: 200, foreign: true });
   }
 
-  /** The invoice run: iterates over the tenants that have a meter, each with all its groups. */
+  /** Live totals: iterates over the tenants that have a meter, each with all its groups. */
   async *meterByTenant(meter: string, asked: InvoiceQuery & ReadOptions): AsyncGenerator<MeterUsage, void> {
     const { of, by, where, pageSize, atLeast, ...rest } = asked;
     const query = toQuery({ ...rest, limit: limitOf(pageSize, asked.top) });

@@ -107,7 +107,7 @@ impl Client {
         pages.only_tenant().await
     }
 
-    /// The invoice run: lists the amounts of the tenants that begin with `prefix` and have the
+    /// Live totals: lists the amounts of the tenants that begin with `prefix` and have the
     /// meter, or of those whose total is `at_least` a decimal. All pages have the same period.
     ///
     /// ```
@@ -143,7 +143,7 @@ impl Client {
         self.meter_pages(MeterTenants::All { prefix, at_least }, request)
     }
 
-    /// The invoice run of [`distinct_meter`](Self::distinct_meter). It selects tenants like
+    /// Lists the live totals of [`distinct_meter`](Self::distinct_meter). Selects tenants like
     /// [`meter_by_tenant`](Self::meter_by_tenant).
     pub fn distinct_meter_by_tenant(
         &self,

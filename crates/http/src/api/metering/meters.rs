@@ -132,7 +132,7 @@ pub(crate) struct MeterResponse<'a> {
     frame: MeterFrame<'a>,
 }
 
-/// A tenant in an invoice run.
+/// A tenant's live totals.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct TenantMeter<'a> {
     /// The tenant.
@@ -334,7 +334,7 @@ pub(crate) async fn get_meter(
     app.large_answer(&grant, &answer)
 }
 
-/// Returns a meter of all tenants that have it, in pages: the invoice run.
+/// Returns the live totals of all tenants that have a meter, in pages.
 ///
 /// Includes tenants without readings in the period. A page has at most 1,000 tenants and 100,000
 /// buckets. Pass `to`, so that all pages cover the same period.
