@@ -1,4 +1,5 @@
-//! Writes the rows of large JSON texts: lists of readings and invoice runs.
+//! Writes the rows of large JSON texts: lists of readings and invoice runs. This saves about a
+//! quarter of their CPU time; the only caller, `metering/rows.rs` of the HTTP API, has the figures.
 //!
 //! Invariant: `serde_json` escapes every string that needs it. Unlike a derived `Serialize`, a
 //! caller writes fixed keys and numbers without a scan for escapes.
