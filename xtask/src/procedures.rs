@@ -107,7 +107,8 @@ pub struct Options {
 /// # Errors
 /// A tool is missing, or a procedure does not work.
 pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
-    tools::prepare(workspace, &["cc", "rabbitmq", "haproxy"], options.install)?;
+    let needed = ["cc", "rabbitmq", "haproxy", "playwright"];
+    tools::prepare(workspace, &needed, options.install)?;
     let release = releases::build_0_7(workspace)?;
     let commit = workspace.commit();
     let mut rows = String::new();

@@ -29,7 +29,7 @@ impl Browser {
         let python = builds.join(PYTHON);
         assert!(
             python.exists(),
-            "{} does not exist; cargo xtask test --install installs it",
+            "{} does not exist; cargo xtask test --install --only browser installs it",
             python.display()
         );
         let mut command = Command::new(python);
