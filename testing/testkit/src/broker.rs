@@ -108,27 +108,33 @@ impl Broker {
     /// Three nodes in one cluster.
     pub fn of_three_with(nodes: Nodes) -> Arc<Self> {
         let broker = nodes.prepare();
-        if major() > 3 {
-            // By peer discovery: joining by hand can end a node of version 4.
-            let mut settings =
-                "cluster_formation.peer_discovery_backend = classic_config\n".to_owned();
-            for (number, node) in (1..).zip(&broker.nodes) {
-                let name = node.name();
-                settings += &format!("cluster_formation.classic_config.nodes.{number} = {name}\n");
-            }
-            broker
-                .nodes
-                .iter()
-                .for_each(|node| node.configure(&settings));
-        }
-        broker.nodes.iter().for_each(BrokerNode::start);
-        broker.nodes.iter().for_each(BrokerNode::wait_until_up);
         if major() == 3 {
+            broker.nodes.iter().for_each(BrokerNode::start);
+            broker.nodes.iter().for_each(BrokerNode::wait_until_up);
             broker.join(1, 0);
             broker.join(2, 0);
+        } else {
+            // Joining by hand can end a node of version 4.
+            broker.start_with_peer_discovery();
         }
+        broker.nodes.iter().for_each(BrokerNode::wait_until_up);
         broker.nodes.iter().for_each(|node| node.wait_until_of(3));
         Arc::new(broker)
+    }
+
+    /// Starts the first node alone, and then lets the others discover it. A new node joins the
+    /// oldest peer that it can reach, so nodes that start together can form two clusters.
+    fn start_with_peer_discovery(&self) {
+        self.node(0).start();
+        self.node(0).wait_until_up();
+        let mut settings = "cluster_formation.peer_discovery_backend = classic_config\n".to_owned();
+        for (number, node) in (1..).zip(&self.nodes) {
+            let name = node.name();
+            settings += &format!("cluster_formation.classic_config.nodes.{number} = {name}\n");
+        }
+        // The first node needs the settings too, in case it loses its disk.
+        self.nodes.iter().for_each(|node| node.configure(&settings));
+        self.nodes[1..].iter().for_each(BrokerNode::start);
     }
 
     /// A broker with one running node. Two more are prepared and can join it later.
