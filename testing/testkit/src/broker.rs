@@ -117,7 +117,6 @@ impl Broker {
             // Joining by hand can end a node of version 4.
             broker.start_with_peer_discovery();
         }
-        broker.nodes.iter().for_each(BrokerNode::wait_until_up);
         broker.nodes.iter().for_each(|node| node.wait_until_of(3));
         Arc::new(broker)
     }
@@ -135,6 +134,7 @@ impl Broker {
         // The first node needs the settings too, in case it loses its disk.
         self.nodes.iter().for_each(|node| node.configure(&settings));
         self.nodes[1..].iter().for_each(BrokerNode::start);
+        self.nodes[1..].iter().for_each(BrokerNode::wait_until_up);
     }
 
     /// A broker with one running node. Two more are prepared and can join it later.
