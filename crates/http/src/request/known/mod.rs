@@ -108,9 +108,9 @@ parameters! {
     /// Up to 8 dimensions, with commas between them. The answer has a group for each combination.
     BY = Param::new("by", String::schema).example(|| json!("model"));
     /// Returns only this many groups of `by`, with the greatest total first and without a cursor.
-    /// A read of all tenants ranks tenants instead, and takes no `by`. Ties keep their usual order,
-    /// and null totals come last. Excludes `limit`, `cursor` and `measure=digest`. `top` times the
-    /// number of buckets is at most 100,000.
+    /// A read of all tenants ranks the tenants, and then takes no `by`. Ties keep their usual
+    /// order, and null totals come last. Excludes `limit`, `cursor` and `measure=digest`. `top`
+    /// times the number of buckets is at most 100,000.
     TOP = Param::new("top", u64::schema).within(1, 1_000);
     /// `name:value` selects readings whose dimension has this value. `name:` selects readings
     /// without the dimension. If repeated, filters on the same name are combined with OR, and
