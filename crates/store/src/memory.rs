@@ -542,7 +542,7 @@ impl StoreReader for MemoryReader {
     ) -> PendingRead<Scan<MeterAnswer>> {
         let mut begun = Begun::new(question.clone(), committed);
         if let MeterQuestion::Totals(_) = question {
-            begun.lease(&TotalsCache::new(usize::MAX));
+            begun.snapshot_totals(&TotalsCache::new(usize::MAX));
         }
         begun.add(&self.shared.items.read().meters(committed.horizon()));
         let found = begun.finish(&[], &|_| false);

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::edges::{Snapshot, edges};
+use super::edges::{CommitView, edges};
 use super::lookup::{RecordLookup, may_have};
 use super::page::{Cached, Listed};
 use super::query::Query;
@@ -24,7 +24,7 @@ use crate::disk::run::row::SEPARATOR;
 use crate::disk::run::row_merge::{RowBuffer, RowMerge};
 use crate::disk::run::section::{Section, past, shape_count, tenant_of};
 use crate::disk::totals::cache::TotalsCache;
-use crate::disk::totals::{Lease, Need};
+use crate::disk::totals::{Request, TableSnapshot};
 use crate::{CommittedState, StoreError};
 use headcount_model::{
     BY_ID_BYTES_MAX, Decimal, ErasedTenants, Horizon, ItemHash, METER_NAMES_MAX, MeterAnswer,
@@ -55,8 +55,8 @@ pub(crate) struct Begun {
     pub(crate) threads: usize,
     cache: Option<Arc<TotalsCache>>,
     /// The running totals for the scopes of one tenant, or for the tenants of a page.
-    scope_leases: Vec<Lease>,
-    page_leases: BTreeMap<TenantName, Lease>,
+    scope_snapshots: Vec<TableSnapshot>,
+    page_snapshots: BTreeMap<TenantName, TableSnapshot>,
 }
 
 impl Begun {
@@ -71,8 +71,8 @@ impl Begun {
             ids: committed.reading_ids(),
             threads: 0,
             cache: None,
-            scope_leases: Vec::new(),
-            page_leases: BTreeMap::new(),
+            scope_snapshots: Vec::new(),
+            page_snapshots: BTreeMap::new(),
         }
     }
 
@@ -106,35 +106,42 @@ impl Begun {
     }
 
     fn period_of(&self, scope: usize) -> Range<u64> {
-        Need::of_scope(&self.scopes()[scope]).period
+        Request::of_scope(&self.scopes()[scope]).period
     }
 
     /// The times that the totals must scan.
     fn scope_edges(&self) -> impl Iterator<Item = Range<u64>> {
-        let of = |lease: &Lease| edges(lease, lease.needs.iter().map(|at| self.period_of(*at)));
-        (self.scope_leases.iter().flat_map(of)).filter(|times| !times.is_empty())
+        let of = |snapshot: &TableSnapshot| {
+            edges(
+                snapshot,
+                snapshot.requests.iter().map(|at| self.period_of(*at)),
+            )
+        };
+        (self.scope_snapshots.iter().flat_map(of)).filter(|times| !times.is_empty())
     }
 
     pub(crate) fn has_edges(&self) -> bool {
         self.scope_edges().next().is_some()
     }
 
-    /// Leases the running totals that serve the query. Call this before [`Self::add`], while the
-    /// committed state is locked.
-    pub(crate) fn lease(&mut self, cache: &Arc<TotalsCache>) {
+    /// Takes snapshots of the running totals that serve the query. Call this before
+    /// [`Self::add`], while the committed state is locked.
+    pub(crate) fn snapshot_totals(&mut self, cache: &Arc<TotalsCache>) {
         let tenant = self.question.tenant();
         if self.reads_nothing() {
             return;
         } else if let MeterQuestion::Totals(asked) = &self.question {
-            let needs = asked.scopes.iter().map(|scope| Need::of_scope(scope));
-            let mut needs = Vec::from_iter(needs.enumerate());
-            needs.retain(|(_, it)| !it.period.is_empty() && it.period.start >= self.horizon.ms());
-            // A table moves to its first need, so that an earlier period gets a table of its own.
+            let requests = asked.scopes.iter().map(|scope| Request::of_scope(scope));
+            let mut requests = Vec::from_iter(requests.enumerate());
+            requests
+                .retain(|(_, it)| !it.period.is_empty() && it.period.start >= self.horizon.ms());
+            // A table moves to its first request, so that an earlier period gets its own table.
             // A distinct count creates the table that also has its occurrences.
-            needs.sort_by_key(|(_, it)| Reverse((it.period.start, it.period.end, it.is_distinct)));
-            self.scope_leases = cache.lease(&asked.tenant, needs, true);
+            requests
+                .sort_by_key(|(_, it)| Reverse((it.period.start, it.period.end, it.is_distinct)));
+            self.scope_snapshots = cache.snapshot(&asked.tenant, requests, true);
         } else if let Some(asked) = self.question.page()
-            && let Some(need) = Need::of_page(asked)
+            && let Some(request) = Request::of_page(asked)
         {
             let is_plain = asked.distinct.is_none() && asked.filter.is_empty();
             if is_plain && asked.by.is_empty() && tenant.is_none() {
@@ -145,17 +152,24 @@ impl Begun {
             let is_eager =
                 is_plain && (asked.by.is_empty() || asked.limits().1 >= LARGE_PAGE_GROUPS);
             let tenants =
-                tenant.map_or_else(|| cache.tenants(asked, &need), |one| vec![one.clone()]);
+                tenant.map_or_else(|| cache.tenants(asked, &request), |one| vec![one.clone()]);
             for tenant in tenants.into_iter().filter(|name| !self.erased.hides(name)) {
-                let lease = cache.lease(&tenant, [(0, need.clone())], is_eager).pop();
-                self.page_leases.extend(lease.map(|lease| (tenant, lease)));
+                let snapshot = cache
+                    .snapshot(&tenant, [(0, request.clone())], is_eager)
+                    .pop();
+                self.page_snapshots
+                    .extend(snapshot.map(|snapshot| (tenant, snapshot)));
             }
         }
         self.cache = Some(Arc::clone(cache));
     }
 
-    fn snapshot<'r>(&'r self, runs: &'r [Arc<Run>], work: &'r Work<'r>) -> Option<Snapshot<'r>> {
-        Some(Snapshot {
+    fn commit_view<'r>(
+        &'r self,
+        runs: &'r [Arc<Run>],
+        work: &'r Work<'r>,
+    ) -> Option<CommitView<'r>> {
+        Some(CommitView {
             cache: self.cache.as_ref()?,
             runs,
             memory: &self.memory,
@@ -217,17 +231,17 @@ impl Begun {
         runs: &[Arc<Run>],
         work: &Work<'_>,
     ) -> Option<MeterAnswer> {
-        let (asked, lease) = (self.question.page()?, self.page_leases.get(tenant)?);
-        let (period, mut found) = (Need::of_page(asked)?.period, self.blank());
-        let edges = edges(lease, std::iter::once(period.clone()));
+        let (asked, snapshot) = (self.question.page()?, self.page_snapshots.get(tenant)?);
+        let (period, mut found) = (Request::of_page(asked)?.period, self.blank());
+        let edges = edges(snapshot, std::iter::once(period.clone()));
         let is_quick = (asked.by.is_empty() || !asked.filter.is_empty())
             && asked.after.is_none()
             && asked.distinct.is_none()
             && edges.iter().all(|times| is_in_memory(times, runs));
-        let (snapshot, period) = (self.snapshot(&[], work).filter(|_| is_quick)?, |_| {
+        let (commit, period) = (self.commit_view(&[], work).filter(|_| is_quick)?, |_| {
             period.clone()
         });
-        let read = snapshot.read((tenant, lease), period, |_, view| {
+        let read = commit.read((tenant, snapshot), period, |_, view| {
             // Otherwise only the shapes on disk tell whether the tenant has the meter.
             if view.all().count > 0 {
                 let (cells, _) = view.page(asked, None, (asked.limits().1 + 1, 0), work)?;
@@ -274,9 +288,9 @@ impl Begun {
                 for (at, total) in found.totals.iter_mut().enumerate() {
                     total.take_if(|_| !self.period_of(at).is_empty());
                 }
-                let (snapshot, period_of) = (self.snapshot(runs, work), |at| self.period_of(at));
-                for (lease, snapshot) in self.scope_leases.iter().zip(snapshot.iter().cycle()) {
-                    snapshot.read((&asked.tenant, lease), period_of, |at, view| {
+                let (commit, period_of) = (self.commit_view(runs, work), |at| self.period_of(at));
+                for (snapshot, commit) in self.scope_snapshots.iter().zip(commit.iter().cycle()) {
+                    commit.read((&asked.tenant, snapshot), period_of, |at, view| {
                         found.totals[at] = Some(view.total(&asked.scopes[at], work)?);
                         Ok(())
                     })?;
@@ -296,11 +310,11 @@ impl Begun {
     ) -> Result<MeterPage, Stop> {
         let (tenants, query) = (self.tenants(asked, runs, work)?, Query::new(asked));
         let end = self.complete_to.clone().map(PageEnd::after);
-        let cached = self.snapshot(runs, work).zip(Need::of_page(asked));
-        let cached = cached.map(|(snapshot, need)| Cached {
-            snapshot,
-            need,
-            leases: &self.page_leases,
+        let cached = self.commit_view(runs, work).zip(Request::of_page(asked));
+        let cached = cached.map(|(commit, request)| Cached {
+            commit,
+            request,
+            snapshots: &self.page_snapshots,
         });
         let scanner = || Scanner::new(&query, runs, &self.memory, work);
         page::read(

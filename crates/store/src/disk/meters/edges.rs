@@ -1,5 +1,5 @@
-//! Scans what a [leased](Lease) running total lacks: the edges between its period and the periods
-//! of a read, or all lines if the table is new.
+//! Scans what a [snapshot](TableSnapshot) of a running total lacks: the edges between its period
+//! and the periods of a read, or all lines if the table is new.
 //!
 //! Invariant: each line is scanned once, however many periods the read has.
 
@@ -12,7 +12,7 @@ use super::view::View;
 use super::work::{Stop, Work};
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::run::Run;
-use crate::disk::totals::Lease;
+use crate::disk::totals::TableSnapshot;
 use crate::disk::totals::cache::TotalsCache;
 use crate::disk::totals::table::{Table, Totals, key_of};
 use headcount_model::{MeterPageQuery, TenantName};
@@ -20,47 +20,50 @@ use headcount_model::{MeterPageQuery, TenantName};
 /// A scan that collects more than this needs the cache's one permit for seeding.
 const UNRESERVED_BYTES_MAX: usize = 256 << 10;
 
-/// The two ranges that span all starts and all ends of the leased period and `periods`.
-pub(super) fn edges(lease: &Lease, periods: impl Iterator<Item = Range<u64>>) -> [Range<u64>; 2] {
+/// The two ranges that span all starts and all ends of the table's period and `periods`.
+pub(super) fn edges(
+    snapshot: &TableSnapshot,
+    periods: impl Iterator<Item = Range<u64>>,
+) -> [Range<u64>; 2] {
     let widen = |range: Range<u64>, to: u64| range.start.min(to)..range.end.max(to);
-    let Range { start, end } = lease.covered;
+    let Range { start, end } = snapshot.covered;
     let [starts, ends] = periods.fold([start..start, end..end], |[starts, ends], period| {
         [widen(starts, period.start), widen(ends, period.end)]
     });
     [starts.clone(), ends.start.max(starts.end)..ends.end]
 }
 
-/// The commit at which leases were taken.
+/// The commit at which the tables' snapshots were taken.
 #[derive(Clone, Copy)]
-pub(super) struct Snapshot<'r> {
+pub(super) struct CommitView<'r> {
     pub(super) cache: &'r TotalsCache,
     pub(super) runs: &'r [Arc<Run>],
     pub(super) memory: &'r [Excerpt],
     pub(super) work: &'r Work<'r>,
 }
 
-impl Snapshot<'_> {
-    /// Passes each need of the lease to `answer`, and completes the lease's move. Answers nothing
+impl CommitView<'_> {
+    /// Passes each request of the snapshot to `answer`, and completes its move. Answers nothing
     /// if there is no memory for the scan.
     pub(super) fn read(
         self,
-        (tenant, lease): (&TenantName, &Lease),
+        (tenant, snapshot): (&TenantName, &TableSnapshot),
         period_of: impl Fn(usize) -> Range<u64>,
         mut answer: impl FnMut(usize, View<'_>) -> Result<(), Stop>,
     ) -> Result<(), Stop> {
-        let periods = lease.needs.iter().map(|need| period_of(*need));
-        let mut parts = match self.scan(tenant, lease, periods) {
+        let periods = snapshot.requests.iter().map(|request| period_of(*request));
+        let mut parts = match self.scan(tenant, snapshot, periods) {
             Err(Stop::Overflow) => return Ok(()),
             parts => parts?,
         };
-        let (subject, mut covered, mut seed) = (&*lease.subject, lease.covered.clone(), None);
-        if lease.table.is_none() {
+        let (subject, mut covered, mut seed) = (&*snapshot.subject, snapshot.covered.clone(), None);
+        if snapshot.table.is_none() {
             // The largest part becomes the table, and so is not copied.
             parts.sort_by_key(|(_, rows)| rows.len());
             let (times, rows) = parts.pop().unwrap_or_default();
             (covered, seed) = (times, Some(rows.counting(subject.counted)));
         }
-        let Some(table) = seed.as_ref().or(lease.table.as_deref()) else {
+        let Some(table) = seed.as_ref().or(snapshot.table.as_deref()) else {
             return Ok(());
         };
         let shift = |delta: &mut Table, from: &Range<u64>, to: &Range<u64>| {
@@ -71,17 +74,17 @@ impl Snapshot<'_> {
                 }
             }
         };
-        let mut delta = lease.recent.as_deref().cloned().unwrap_or_default();
+        let mut delta = snapshot.recent.as_deref().cloned().unwrap_or_default();
         let mut shown = covered.clone();
-        for &need in &lease.needs {
-            shift(&mut delta, &shown, &period_of(need));
-            shown = period_of(need);
-            answer(need, View::new(subject, table, &delta))?;
+        for &request in &snapshot.requests {
+            shift(&mut delta, &shown, &period_of(request));
+            shown = period_of(request);
+            answer(request, View::new(subject, table, &delta))?;
         }
-        if let Some(target) = &lease.target {
+        if let Some(target) = &snapshot.target {
             let mut edges = Table::default();
             shift(&mut edges, &covered, target);
-            self.cache.finish(tenant, lease, Some((seed, edges)));
+            self.cache.finish(tenant, snapshot, Some((seed, edges)));
         }
         Ok(())
     }
@@ -90,14 +93,14 @@ impl Snapshot<'_> {
     fn scan(
         self,
         tenant: &TenantName,
-        lease: &Lease,
+        snapshot: &TableSnapshot,
         periods: impl Iterator<Item = Range<u64>> + Clone,
     ) -> Result<Vec<(Range<u64>, Table)>, Stop> {
-        let (edges, of) = (edges(lease, periods.clone()), &lease.subject);
+        let (edges, of) = (edges(snapshot, periods.clone()), &snapshot.subject);
         if edges.iter().all(Range::is_empty) {
             return Ok(Vec::new());
         }
-        let periods = periods.chain([lease.covered.clone()]);
+        let periods = periods.chain([snapshot.covered.clone()]);
         let mut cuts: Vec<_> = periods.flat_map(|it| [it.start, it.end]).collect();
         cuts.sort_unstable();
         cuts.dedup();
@@ -123,7 +126,7 @@ impl Snapshot<'_> {
                 }
                 let bytes: usize = parts.iter().map(|(_, rows)| rows.bytes()).sum();
                 if bytes > self.cache.share_bytes {
-                    self.cache.finish(tenant, lease, None);
+                    self.cache.finish(tenant, snapshot, None);
                     return Err(Stop::Overflow);
                 } else if bytes > UNRESERVED_BYTES_MAX && permit.is_none() {
                     permit = Some(self.cache.seeding.try_lock().ok_or(Stop::Overflow)?);

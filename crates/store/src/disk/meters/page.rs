@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 
-use super::edges::Snapshot;
+use super::edges::CommitView;
 use super::scanner::Scanner;
 use super::work::Stop;
 use super::{aggregate, distinct};
-use crate::disk::totals::{Lease, Need};
+use crate::disk::totals::{Request, TableSnapshot};
 use crate::util::threads::on_threads;
 use headcount_model::{DISTINCT_PAIRS_MAX, Fit, MeterPage, MeterPageQuery, PageEnd, TenantName};
 
@@ -37,9 +37,9 @@ pub(super) struct Listed {
 
 /// The running totals of a page's tenants.
 pub(super) struct Cached<'r> {
-    pub(super) snapshot: Snapshot<'r>,
-    pub(super) need: Need<'r>,
-    pub(super) leases: &'r BTreeMap<TenantName, Lease>,
+    pub(super) commit: CommitView<'r>,
+    pub(super) request: Request<'r>,
+    pub(super) snapshots: &'r BTreeMap<TenantName, TableSnapshot>,
 }
 
 /// The page so far.
@@ -88,12 +88,12 @@ fn read_claimed(
         scanner.expects_few = *is_small;
         let mut found = None;
         if let Some(cached) = cached
-            && let Some(lease) = cached.leases.get(tenant)
+            && let Some(snapshot) = cached.snapshots.get(tenant)
         {
-            let (snapshot, period) = (cached.snapshot, |_| cached.need.period.clone());
-            snapshot.read((tenant, lease), period, |_, view| {
+            let (commit, period) = (cached.commit, |_| cached.request.period.clone());
+            commit.read((tenant, snapshot), period, |_, view| {
                 let room = (groups_max, members_max);
-                found = Some(view.page(asked, after.as_ref(), room, snapshot.work)?);
+                found = Some(view.page(asked, after.as_ref(), room, commit.work)?);
                 Ok(())
             })?;
         }
@@ -103,7 +103,7 @@ fn read_claimed(
             let mut cells = aggregate::read(scanner, tenant, after, groups_max)?;
             let fit = distinct::collect(scanner, tenant, &mut cells, members_max)?;
             if let Some(cached) = cached.filter(|_| fit == Fit::All && !is_small) {
-                cached.snapshot.cache.note_scan(tenant, &cached.need);
+                cached.commit.cache.note_scan(tenant, &cached.request);
             }
             (cells, fit)
         };

@@ -1,7 +1,7 @@
 //! The running totals of a store: which tables are admitted, and which are evicted.
 //!
 //! Invariant: the entries stay within the cache's limit, and a tenant's tables within half of it.
-//! Leases are taken and commits are added under the lock of the committed state.
+//! Snapshots are taken and commits are added under the lock of the committed state.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use super::entry::{BACKOFF_SCANS_MAX, Entry};
 use super::table::Table;
-use super::{Lease, Need};
+use super::{Request, TableSnapshot};
 use crate::disk::chunk::record::StagedChange;
 use headcount_model::{ErasedTenants, MeterPageQuery, TenantName};
 use headcount_telemetry::{self as telemetry, GaugeShare};
@@ -26,9 +26,13 @@ const OVERLAPS_MAX: usize = 5;
 /// An unread table is dropped after this many changes, or later if seeding would cost more.
 const UNREAD_MIN: i64 = if cfg!(test) { 5_000 } else { 1 << 20 };
 
-/// The entry that is nearest to a need. If there is none and `creates`, a new entry.
-fn find<'e>(own: &'e mut Vec<Entry>, need: &Need<'_>, creates: bool) -> Option<&'e mut Entry> {
-    let rank = |at: usize| Some((own[at].distance(need)?, !own[at].is_active(), at));
+/// The entry that is nearest to a request. If there is none and `creates`, a new entry.
+fn find<'e>(
+    own: &'e mut Vec<Entry>,
+    request: &Request<'_>,
+    creates: bool,
+) -> Option<&'e mut Entry> {
+    let rank = |at: usize| Some((own[at].distance(request)?, !own[at].is_active(), at));
     if let Some((.., at)) = (0..own.len()).filter_map(rank).min() {
         return own.get_mut(at);
     } else if !creates {
@@ -37,10 +41,10 @@ fn find<'e>(own: &'e mut Vec<Entry>, need: &Need<'_>, creates: bool) -> Option<&
         own.remove(victim(own)?);
     }
     let filters = own.iter().filter(|it| !it.subject.filter.is_empty());
-    let has_many_filters = need.fixed().next().is_some() && filters.count() >= ENTRIES_MAX / 2;
-    let is_crowded = mark_crowd(own, need) || has_many_filters;
+    let has_many_filters = request.fixed().next().is_some() && filters.count() >= ENTRIES_MAX / 2;
+    let is_crowded = mark_crowd(own, request) || has_many_filters;
     own.reserve_exact(1);
-    own.push(Entry::new(need, is_crowded));
+    own.push(Entry::new(request, is_crowded));
     own.last_mut()
 }
 
@@ -54,11 +58,11 @@ fn victim(own: &[Entry]) -> Option<usize> {
     older.min_by_key(|(_, it)| it.lines()).map(|(at, _)| at)
 }
 
-/// Whether too many periods of the need's subject share an instant. If so, marks their entries.
-fn mark_crowd(own: &mut [Entry], need: &Need<'_>) -> bool {
-    let Range { start, end } = need.period;
+/// Whether too many periods of the request's subject share an instant. If so, marks their entries.
+fn mark_crowd(own: &mut [Entry], request: &Request<'_>) -> bool {
+    let Range { start, end } = request.period;
     let mut crowd: Vec<_> = own.iter_mut().collect();
-    crowd.retain(|it| it.period.start < end && need.is_served_by(&it.subject));
+    crowd.retain(|it| it.period.start < end && request.is_served_by(&it.subject));
     let instant = crowd.iter().map(|it| it.period.start).fold(start, u64::max);
     crowd.retain(|it| instant < it.period.end);
     let is_crowded = crowd.len() >= OVERLAPS_MAX;
@@ -168,61 +172,63 @@ impl TotalsCache {
         })
     }
 
-    /// Leases the entries for numbered needs. An eager read seeds tables that no scan has missed.
-    pub(crate) fn lease<'q>(
+    /// Takes snapshots for numbered requests. An eager read seeds tables that no scan has missed.
+    pub(crate) fn snapshot<'q>(
         &self,
         tenant: &TenantName,
-        needs: impl IntoIterator<Item = (usize, Need<'q>)>,
+        requests: impl IntoIterator<Item = (usize, Request<'q>)>,
         is_eager: bool,
-    ) -> Vec<Lease> {
-        let mut leases = Vec::<Lease>::new();
+    ) -> Vec<TableSnapshot> {
+        let mut snapshots = Vec::<TableSnapshot>::new();
         self.state.lock().edit(tenant, |own, now| {
-            for (at, need) in needs {
-                let entry = find(own, &need, is_eager);
+            for (at, request) in requests {
+                let entry = find(own, &request, is_eager);
                 let is_hit = entry.as_ref().is_some_and(|entry| entry.table.is_some());
                 self.lookups[usize::from(is_hit)].increment(1);
                 let Some(entry) = entry else { continue };
                 (entry.used, entry.unread) = (now, 0);
-                match (leases.iter_mut()).find(|it| Arc::ptr_eq(&it.subject, &entry.subject)) {
-                    Some(lease) => lease.needs.push(at),
-                    None => leases.extend(entry.lease(&need.period, at)),
+                match (snapshots.iter_mut()).find(|it| Arc::ptr_eq(&it.subject, &entry.subject)) {
+                    Some(snapshot) => snapshot.requests.push(at),
+                    None => snapshots.extend(entry.snapshot(&request.period, at)),
                 }
             }
         });
-        leases
+        snapshots
     }
 
-    /// The first tenants of a page that have an entry for `need`.
-    pub(crate) fn tenants(&self, query: &MeterPageQuery, need: &Need<'_>) -> Vec<TenantName> {
+    /// The first tenants of a page that have an entry for `request`.
+    pub(crate) fn tenants(&self, query: &MeterPageQuery, request: &Request<'_>) -> Vec<TenantName> {
         let state = self.state.lock();
         let all = query.tenants.iter().flat_map(|span| {
             let from = (Bound::Included(query.start_in(span)), Bound::Unbounded);
             (state.tenants.range::<str, _>(from)).take_while(|(name, _)| span.has(name.as_str()))
         });
-        let found = all.filter(|(_, own)| own.iter().any(|it| it.distance(need).is_some()));
+        let found = all.filter(|(_, own)| own.iter().any(|it| it.distance(request).is_some()));
         (found.take(query.limits().0).map(|(name, _)| name.clone())).collect()
     }
 
     /// Records a whole scan that a table would have saved.
-    pub(crate) fn note_scan(&self, tenant: &TenantName, need: &Need<'_>) {
+    pub(crate) fn note_scan(&self, tenant: &TenantName, request: &Request<'_>) {
         self.state.lock().edit(tenant, |own, now| {
-            if let Some(entry) = find(own, need, true).filter(|entry| !entry.is_active()) {
+            if let Some(entry) = find(own, request, true).filter(|entry| !entry.is_active()) {
                 (entry.used, entry.scans_left) = (now, entry.scans_left.saturating_sub(1));
-                entry.period = need.period.clone();
+                entry.period = request.period.clone();
             }
         });
     }
 
-    /// Ends a lease's move with its seed and its edges; `None` if they exceeded a tenant's share.
+    /// Ends a move with its seed and its edges; `None` if they exceeded a tenant's share.
     pub(crate) fn finish(
         &self,
         of: &TenantName,
-        lease: &Lease,
+        snapshot: &TableSnapshot,
         by: Option<(Option<Table>, Table)>,
     ) {
-        let Some(target) = &lease.target else { return };
+        let Some(target) = &snapshot.target else {
+            return;
+        };
         self.state.lock().edit(of, |own, now| {
-            let entry = (own.iter_mut()).find(|it| Arc::ptr_eq(&it.subject, &lease.subject));
+            let entry = (own.iter_mut()).find(|it| Arc::ptr_eq(&it.subject, &snapshot.subject));
             let Some(entry) = entry else { return };
             entry.used = now;
             if let Some((seed, edges)) = by {

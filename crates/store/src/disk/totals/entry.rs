@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::sync::{Arc, Weak};
 
 use super::table::{Table, Totals, key_of};
-use super::{Need, Subject};
+use super::{Request, Subject};
 use headcount_model::{Labels, VersionParts};
 
 /// How far a bound of a read may be ahead of an entry without a table, and with one. The first is
@@ -29,7 +29,7 @@ const CROWDED_SCANS: u32 = 8;
 pub(super) const BACKOFF_SCANS_MAX: u32 = 256;
 
 /// A read's snapshot of an entry.
-pub(crate) struct Lease {
+pub(crate) struct TableSnapshot {
     pub(crate) subject: Arc<Subject>,
     /// `None` if the read must seed the table.
     pub(crate) table: Option<Arc<Table>>,
@@ -37,8 +37,8 @@ pub(crate) struct Lease {
     pub(crate) covered: Range<u64>,
     /// The period to which this read moves the entry.
     pub(crate) target: Option<Arc<Range<u64>>>,
-    /// The indexes of the needs that the entry serves.
-    pub(crate) needs: Vec<usize>,
+    /// The indexes of the requests that the entry serves.
+    pub(crate) requests: Vec<usize>,
 }
 
 struct Move {
@@ -69,10 +69,10 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    pub(super) fn new(need: &Need<'_>, is_crowded: bool) -> Self {
+    pub(super) fn new(request: &Request<'_>, is_crowded: bool) -> Self {
         Self {
-            subject: Arc::new(need.subject()),
-            period: need.period.clone(),
+            subject: Arc::new(request.subject()),
+            period: request.period.clone(),
             table: None,
             recent: None,
             moving: None,
@@ -110,19 +110,23 @@ impl Entry {
     }
 
     /// The milliseconds that a read would scan; `None` if the entry is of no use to the read.
-    pub(super) fn distance(&self, need: &Need<'_>) -> Option<u64> {
+    pub(super) fn distance(&self, request: &Request<'_>) -> Option<u64> {
         let ahead_ms = AHEAD_MS_MAX[usize::from(self.table.is_some())];
         let gap = |own: u64, its: u64| {
             let near = own.saturating_sub(BEHIND_MS_MAX)..=own.saturating_add(ahead_ms);
             near.contains(&its).then(|| own.abs_diff(its))
         };
-        let Range { start, end } = need.period;
+        let Range { start, end } = request.period;
         let edges = gap(self.period.start, start)? + gap(self.period.end, end)?;
-        (edges < end - start && need.is_served_by(&self.subject)).then_some(edges)
+        (edges < end - start && request.is_served_by(&self.subject)).then_some(edges)
     }
 
     /// `None` without a table, if seeding is not due or another read is seeding.
-    pub(super) fn lease(&mut self, period: &Range<u64>, need: usize) -> Option<Lease> {
+    pub(super) fn snapshot(
+        &mut self,
+        period: &Range<u64>,
+        request: usize,
+    ) -> Option<TableSnapshot> {
         self.moving.take_if(|to| to.target.strong_count() == 0);
         let (mut covered, mut is_due) = (period.start..period.start, true);
         if let Some(table) = &mut self.table {
@@ -153,13 +157,13 @@ impl Entry {
             let (target, later) = (Arc::downgrade(target), Table::default());
             self.moving = Some(Box::new(Move { target, later }));
         }
-        Some(Lease {
+        Some(TableSnapshot {
             subject: Arc::clone(&self.subject),
             table: self.table.clone(),
             recent: self.recent.clone(),
             covered,
             target,
-            needs: vec![need],
+            requests: vec![request],
         })
     }
 

@@ -14,7 +14,7 @@ use smallvec::SmallVec;
 
 use headcount_model::{Aggregate, LimitMeasure, MeterPageQuery, Scope};
 
-pub(crate) use self::entry::Lease;
+pub(crate) use self::entry::TableSnapshot;
 
 pub(crate) type Filter = BTreeMap<String, BTreeSet<String>>;
 
@@ -31,7 +31,7 @@ pub(crate) struct Subject {
 
 /// What a read needs from a table.
 #[derive(Clone)]
-pub(crate) struct Need<'q> {
+pub(crate) struct Request<'q> {
     meter: &'q str,
     filter: &'q Filter,
     /// The dimension that the read counts or groups by.
@@ -40,7 +40,7 @@ pub(crate) struct Need<'q> {
     pub(crate) period: Range<u64>,
 }
 
-impl<'q> Need<'q> {
+impl<'q> Request<'q> {
     pub(crate) fn of_scope(scope: &'q Scope) -> Self {
         Self {
             meter: &scope.meter,

@@ -1,6 +1,6 @@
 //! Signed counts and sums by key. A key is the values of some dimensions, joined by NUL.
 //!
-//! Invariant: adding rows equals adding their lines. So a row is void only if both its count and
+//! Invariant: adding rows equals adding their lines. So a row is empty only if both its count and
 //! its sum are 0: a corrected amount leaves a count of 0 and the difference.
 
 use std::hash::BuildHasher;
@@ -104,7 +104,7 @@ impl Table {
         (key, self.totals[row as usize])
     }
 
-    /// The rows that are not void.
+    /// The rows that are not empty.
     pub(crate) fn rows(&self) -> impl Iterator<Item = (&str, Totals)> {
         let rows = (0..self.len()).map(|row| self.row(row));
         rows.filter(|(_, totals)| *totals != Totals::default())
@@ -187,7 +187,7 @@ impl Table {
         (self.distinct.as_ref()).map_or(0, |of| of.counts.get(rest).count)
     }
 
-    /// Whether most rows are void, as in a window that has rolled on for long.
+    /// Whether most rows are empty, as in a window that has rolled on for long.
     pub(super) fn is_sparse(&self) -> bool {
         i64::from(self.len()) > 2 * self.live + 16
     }

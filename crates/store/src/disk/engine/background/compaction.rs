@@ -295,7 +295,7 @@ impl<'m> Merge<'m> {
             None => shared.change_version(replace),
         }
         if self.reopened.is_some() {
-            // Void rows still have the texts that the purge has removed.
+            // Empty rows still have the texts that the purge has removed.
             shared.totals.clear();
         }
         drop(manifest);

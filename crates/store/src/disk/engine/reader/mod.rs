@@ -221,7 +221,7 @@ impl StoreReader for DiskReader {
         } else if shared.lacks_lines {
             return self.lacks_ledger();
         }
-        begun.lease(&shared.totals);
+        begun.snapshot_totals(&shared.totals);
         for memtable in version.memtables() {
             begun.add(&memtable.read().meters);
         }

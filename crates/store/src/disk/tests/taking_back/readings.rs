@@ -950,7 +950,7 @@ fn a_repeated_total_needs_no_disk_while_posts_fill_the_memtable() {
             );
             begun.add(&version.memtable.read().meters);
             let scanned = begun.finish(&version.runs, &|_| false).expect("read");
-            begun.lease(&store.shared.totals);
+            begun.snapshot_totals(&store.shared.totals);
             assert_eq!(begun.finish_quickly(&version.runs), scanned);
         }
     }

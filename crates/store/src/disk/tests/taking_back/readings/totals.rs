@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::*;
 use crate::disk::run::Run;
-use crate::disk::totals::Need;
+use crate::disk::totals::Request;
 use headcount_model::{LimitMeasure, Scope, TotalsOf};
 
 const ALWAYS: [u64; 2] = [0, u64::MAX];
@@ -122,7 +122,7 @@ impl Known {
 
     fn is_warm(&self, store: &DiskStore, at: usize, scopes: &[Scope]) -> bool {
         let (mut pending, runs) = (
-            leased(store, question(tenant(at), scopes)),
+            begin(store, question(tenant(at), scopes)),
             &store.shared.version().runs,
         );
         pending.add(&store.shared.version().memtable.read().meters);
@@ -131,9 +131,9 @@ impl Known {
     }
 }
 
-fn leased(store: &DiskStore, question: MeterQuestion) -> Begun {
+fn begin(store: &DiskStore, question: MeterQuestion) -> Begun {
     let mut pending = Begun::new(question, &store.reader().committed());
-    pending.lease(&store.shared.totals);
+    pending.snapshot_totals(&store.shared.totals);
     pending
 }
 
@@ -143,7 +143,7 @@ struct Paused(Begun, Vec<Arc<Run>>);
 impl Paused {
     fn new(store: &DiskStore, scopes: &[Scope]) -> Self {
         let (mut pending, version) = (
-            leased(store, question(tenant(1), scopes)),
+            begin(store, question(tenant(1), scopes)),
             store.shared.version(),
         );
         (version.memtables()).for_each(|memtable| pending.add(&memtable.read().meters));
@@ -319,14 +319,17 @@ fn slow_reads_keep_at_most_one_former_copy_of_a_table() {
     let ((mut store, mut known), limit) = (store_of(16 << 20), sum(ALWAYS, "d=7"));
     known.commit(&mut store, &users(1, 0..9));
     known.spend(&store, 1, &limit);
-    let lease = |round: u32| {
+    let snapshot = |round: u32| {
         known.commit(&mut store, &users(1, 9 * round..9 * round + 9));
         known.spend(&store, 1, &sum(ALWAYS, &format!("d={}", 9 * round)));
-        let needs = [(0, Need::of_scope(&limit[0]))];
-        let mut leases = store.shared.totals.lease(&tenant(1), needs, true);
-        leases.pop().and_then(|lease| lease.table).expect("warm")
+        let requests = [(0, Request::of_scope(&limit[0]))];
+        let mut snapshots = store.shared.totals.snapshot(&tenant(1), requests, true);
+        snapshots
+            .pop()
+            .and_then(|snapshot| snapshot.table)
+            .expect("warm")
     };
-    let tables: Vec<_> = (1..7).map(lease).collect();
+    let tables: Vec<_> = (1..7).map(snapshot).collect();
     let copies: BTreeSet<_> = tables.iter().map(Arc::as_ptr).collect();
     assert_eq!(copies.len(), 2);
 }
@@ -395,9 +398,9 @@ fn a_large_table_and_many_tenants_fit_and_the_oldest_tenants_are_evicted() {
     for round in 0..4 {
         (1_000 * round..1_000 * (round + 1)).for_each(|at| _ = ask(&[store.reader()], &small(at)));
         assert!(known.is_warm(&store, 1, &pair));
-        assert!(!leased(&store, small(1_000 * round)).has_edges());
+        assert!(!begin(&store, small(1_000 * round)).has_edges());
     }
-    assert!(leased(&store, small(1)).has_edges());
+    assert!(begin(&store, small(1)).has_edges());
 }
 
 #[test]
@@ -412,7 +415,7 @@ fn a_turn_gets_its_ids_with_its_totals_on_the_calling_thread() {
     );
     expected.totals = known.totals(1, &scopes);
     let turn = TotalsOf::new(tenant(1), vec![scopes[0].clone().into()], ids);
-    let mut pending = leased(&store, MeterQuestion::Totals(turn.into()));
+    let mut pending = begin(&store, MeterQuestion::Totals(turn.into()));
     pending.add(&store.shared.version().memtable.read().meters);
     assert_eq!(
         (expected.by_id.len(), pending.finish_quickly(&[])),
