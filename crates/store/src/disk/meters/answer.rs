@@ -24,7 +24,7 @@ use crate::disk::run::row::SEPARATOR;
 use crate::disk::run::row_merge::{RowBuffer, RowMerge};
 use crate::disk::run::section::{Section, past, shape_count, tenant_of};
 use crate::disk::totals::cache::TotalsCache;
-use crate::disk::totals::{Request, TableSnapshot};
+use crate::disk::totals::{Request, Seeding, SeedingPermit, TableSnapshot};
 use crate::{CommittedState, StoreError};
 use headcount_model::{
     BY_ID_BYTES_MAX, Decimal, ErasedTenants, Horizon, ItemHash, METER_NAMES_MAX, MeterAnswer,
@@ -132,14 +132,14 @@ impl Begun {
             return;
         } else if let MeterQuestion::Totals(asked) = &self.question {
             let requests = asked.scopes.iter().map(|scope| Request::of_scope(scope));
-            let mut requests = Vec::from_iter(requests.enumerate());
+            let mut requests: Vec<_> = requests.enumerate().collect();
             requests
                 .retain(|(_, it)| !it.period.is_empty() && it.period.start >= self.horizon.ms());
             // A table moves to its first request, so that an earlier period gets its own table.
             // A distinct count creates the table that also has its occurrences.
             requests
                 .sort_by_key(|(_, it)| Reverse((it.period.start, it.period.end, it.is_distinct)));
-            self.scope_snapshots = cache.snapshot(&asked.tenant, requests, true);
+            self.scope_snapshots = cache.snapshots(&asked.tenant, requests, Seeding::AtOnce);
         } else if let Some(asked) = self.question.page()
             && let Some(request) = Request::of_page(asked)
         {
@@ -148,17 +148,19 @@ impl Begun {
                 // An invoice run would fill the cache with totals that summaries give cheaply.
                 return;
             }
-            // A first read seeds a table only if its scan would do the same work.
-            let is_eager =
-                is_plain && (asked.by.is_empty() || asked.limits().1 >= LARGE_PAGE_GROUPS);
+            let (_, groups_max) = asked.limits();
+            let seeding = if is_plain && (asked.by.is_empty() || groups_max >= LARGE_PAGE_GROUPS) {
+                Seeding::AtOnce
+            } else {
+                Seeding::AfterScan
+            };
             let tenants =
                 tenant.map_or_else(|| cache.tenants(asked, &request), |one| vec![one.clone()]);
             for tenant in tenants.into_iter().filter(|name| !self.erased.hides(name)) {
-                let snapshot = cache
-                    .snapshot(&tenant, [(0, request.clone())], is_eager)
-                    .pop();
-                self.page_snapshots
-                    .extend(snapshot.map(|snapshot| (tenant, snapshot)));
+                let mut snapshots = cache.snapshots(&tenant, [(0, request.clone())], seeding);
+                if let Some(snapshot) = snapshots.pop() {
+                    self.page_snapshots.insert(tenant, snapshot);
+                }
             }
         }
         self.cache = Some(Arc::clone(cache));
@@ -168,12 +170,14 @@ impl Begun {
         &'r self,
         runs: &'r [Arc<Run>],
         work: &'r Work<'r>,
+        permit: Option<&'r SeedingPermit<'r>>,
     ) -> Option<CommitView<'r>> {
         Some(CommitView {
             cache: self.cache.as_ref()?,
             runs,
             memory: &self.memory,
             work,
+            permit,
         })
     }
 
@@ -221,7 +225,7 @@ impl Begun {
         let is_quick = ids.len() <= QUICK_IDS_MAX
             && self.scope_edges().all(|times| is_in_memory(&times, runs))
             && !may_have(runs, tenant, ids);
-        is_quick.then(|| self.read(&[], &work).ok())?
+        is_quick.then(|| self.read(&[], &work, None).ok())?
     }
 
     /// A page with one total, or with the groups that its filter names.
@@ -238,10 +242,9 @@ impl Begun {
             && asked.after.is_none()
             && asked.distinct.is_none()
             && edges.iter().all(|times| is_in_memory(times, runs));
-        let (commit, period) = (self.commit_view(&[], work).filter(|_| is_quick)?, |_| {
-            period.clone()
-        });
-        let read = commit.read((tenant, snapshot), period, |_, view| {
+        let commit = self.commit_view(&[], work, None).filter(|_| is_quick)?;
+        let period_of = |_| period.clone();
+        let read = commit.read((tenant, snapshot), period_of, |_, view| {
             // Otherwise only the shapes on disk tell whether the tenant has the meter.
             if view.all().count > 0 {
                 let (cells, _) = view.page(asked, None, (asked.limits().1 + 1, 0), work)?;
@@ -259,21 +262,30 @@ impl Begun {
         runs: &[Arc<Run>],
         gives_up: GivesUp<'_>,
     ) -> Result<Option<MeterAnswer>, StoreError> {
-        match self.read(runs, &Work::new(gives_up)) {
+        let permit = self.cache.as_ref().map(|cache| cache.permit());
+        let found = self.read(runs, &Work::new(gives_up), permit.as_ref());
+        self.cache.iter().for_each(|cache| cache.evict());
+        match found {
             Ok(found) => Ok(Some(found)),
             Err(Stop::GaveUp | Stop::Overflow) => Ok(None),
             Err(Stop::Failed(error)) => Err(error),
         }
     }
 
-    fn read(&self, runs: &[Arc<Run>], work: &Work<'_>) -> Result<MeterAnswer, Stop> {
+    fn read(
+        &self,
+        runs: &[Arc<Run>],
+        work: &Work<'_>,
+        permit: Option<&SeedingPermit<'_>>,
+    ) -> Result<MeterAnswer, Stop> {
         let mut found = self.blank();
         if self.reads_nothing() {
             return Ok(found);
         }
+        let commit = self.commit_view(runs, work, permit);
         match &self.question {
             MeterQuestion::Page(asked) | MeterQuestion::PageBetween(asked) => {
-                found.page = self.page(asked, runs, work)?;
+                found.page = self.page(asked, runs, work, commit)?;
             }
             MeterQuestion::Names(tenant) => {
                 self.add_names(&[TenantSpan::One(tenant.clone())], runs, work, &mut found)?;
@@ -288,7 +300,7 @@ impl Begun {
                 for (at, total) in found.totals.iter_mut().enumerate() {
                     total.take_if(|_| !self.period_of(at).is_empty());
                 }
-                let (commit, period_of) = (self.commit_view(runs, work), |at| self.period_of(at));
+                let period_of = |at| self.period_of(at);
                 for (snapshot, commit) in self.scope_snapshots.iter().zip(commit.iter().cycle()) {
                     commit.read((&asked.tenant, snapshot), period_of, |at, view| {
                         found.totals[at] = Some(view.total(&asked.scopes[at], work)?);
@@ -307,10 +319,11 @@ impl Begun {
         asked: &MeterPageQuery,
         runs: &[Arc<Run>],
         work: &Work<'_>,
+        commit: Option<CommitView<'_>>,
     ) -> Result<MeterPage, Stop> {
         let (tenants, query) = (self.tenants(asked, runs, work)?, Query::new(asked));
         let end = self.complete_to.clone().map(PageEnd::after);
-        let cached = self.commit_view(runs, work).zip(Request::of_page(asked));
+        let cached = commit.zip(Request::of_page(asked));
         let cached = cached.map(|(commit, request)| Cached {
             commit,
             request,

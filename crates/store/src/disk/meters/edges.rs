@@ -12,9 +12,9 @@ use super::view::View;
 use super::work::{Stop, Work};
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::run::Run;
-use crate::disk::totals::TableSnapshot;
 use crate::disk::totals::cache::TotalsCache;
 use crate::disk::totals::table::{Table, Totals, key_of};
+use crate::disk::totals::{Scanned, SeedingPermit, TableSnapshot};
 use headcount_model::{MeterPageQuery, TenantName};
 
 /// A scan that collects more than this needs the cache's one permit for seeding.
@@ -40,6 +40,8 @@ pub(super) struct CommitView<'r> {
     pub(super) runs: &'r [Arc<Run>],
     pub(super) memory: &'r [Excerpt],
     pub(super) work: &'r Work<'r>,
+    /// `None` for a quick read, whose caller holds the lock of the committed state.
+    pub(super) permit: Option<&'r SeedingPermit<'r>>,
 }
 
 impl CommitView<'_> {
@@ -84,7 +86,8 @@ impl CommitView<'_> {
         if let Some(target) = &snapshot.target {
             let mut edges = Table::default();
             shift(&mut edges, &covered, target);
-            self.cache.finish(tenant, snapshot, Some((seed, edges)));
+            self.cache.arrive(tenant, snapshot, Scanned { seed, edges });
+            self.permit.inspect(|permit| self.cache.make_room(permit));
         }
         Ok(())
     }
@@ -111,7 +114,7 @@ impl CommitView<'_> {
         let sums = MeterPageQuery::sums(&of.meter, &of.names, &of.filter);
         let query = Query::between(&sums, cuts);
         let mut scanner = Scanner::new(&query, self.runs, self.memory, self.work);
-        let (mut key, mut permit) = (String::new(), None);
+        let (mut key, mut reserved) = (String::new(), None);
         for times in edges.iter().filter(|times| !times.is_empty()) {
             scanner.scan(tenant, times, &|_, _| Access::Summary, &mut |from, rows| {
                 let (codes, bound) = query.group_codes(from, &rows);
@@ -125,11 +128,12 @@ impl CommitView<'_> {
                     table.add_at(known[code].1, added);
                 }
                 let bytes: usize = parts.iter().map(|(_, rows)| rows.bytes()).sum();
-                if bytes > self.cache.share_bytes {
-                    self.cache.finish(tenant, snapshot, None);
+                if bytes > self.cache.share_bytes() {
+                    self.cache.note_oversized(tenant, snapshot);
                     return Err(Stop::Overflow);
-                } else if bytes > UNRESERVED_BYTES_MAX && permit.is_none() {
-                    permit = Some(self.cache.seeding.try_lock().ok_or(Stop::Overflow)?);
+                } else if bytes > UNRESERVED_BYTES_MAX && reserved.is_none() {
+                    let permit = self.permit.ok_or(Stop::GaveUp)?;
+                    reserved = Some(permit.try_reserve().ok_or(Stop::Overflow)?);
                 }
                 Ok(())
             })?;

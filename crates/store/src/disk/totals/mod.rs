@@ -1,11 +1,21 @@
 //! Running totals: a tenant's count and sum of one meter and period, for each combination of the
 //! values of some dimensions (docs/adr/0032-running-totals.md).
 //!
+//! A [`table`] has the rows, and a [`running_total`] keeps its table exact. The [`policy`] ranks
+//! the entries of each [`tenant`] for eviction. The [`cache`] shares all [`entries`] among threads.
+//!
 //! Invariant: a total and the page that reads the same total need the same [`Subject`].
 
+mod accounts;
 pub(crate) mod cache;
-mod entry;
+mod entries;
+mod permit;
+mod policy;
+mod running_total;
 pub(crate) mod table;
+mod tenant;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -14,7 +24,9 @@ use smallvec::SmallVec;
 
 use headcount_model::{Aggregate, LimitMeasure, MeterPageQuery, Scope};
 
-pub(crate) use self::entry::TableSnapshot;
+pub(crate) use self::permit::SeedingPermit;
+pub(crate) use self::running_total::{Scanned, TableSnapshot};
+pub(crate) use self::tenant::Seeding;
 
 pub(crate) type Filter = BTreeMap<String, BTreeSet<String>>;
 

@@ -296,7 +296,7 @@ impl<'m> Merge<'m> {
         }
         if self.reopened.is_some() {
             // Empty rows still have the texts that the purge has removed.
-            shared.totals.clear();
+            drop(shared.totals.clear());
         }
         drop(manifest);
         inputs.iter().for_each(|run| run.retire());

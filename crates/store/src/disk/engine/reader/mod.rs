@@ -226,7 +226,14 @@ impl StoreReader for DiskReader {
             begun.add(&memtable.read().meters);
         }
         if let Some(found) = begun.finish_quickly(&version.runs) {
-            return PendingRead::Known(Scan::Done(found));
+            if !shared.totals.is_eviction_due() {
+                return PendingRead::Known(Scan::Done(found));
+            }
+            // The caller still holds the lock of the committed state.
+            return self.read(true, move |shared| {
+                shared.totals.evict();
+                Ok(Scan::Done(found))
+            });
         }
         self.read(true, move |_| shared.answer(begun, version, &may_continue))
     }

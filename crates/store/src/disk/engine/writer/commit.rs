@@ -61,7 +61,7 @@ impl DiskStore {
             memtable.tenants.apply(&self.staged);
             memtable.derive(self.staged_keys.as_slice(), &older);
             if self.staged.horizon() > committed.horizon() {
-                self.shared.totals.clear();
+                drop(self.shared.totals.clear());
             }
             (self.shared.totals).commit(self.staged_readings.changes(), erased);
             self.staged_readings.apply_to(&mut memtable.meters);
@@ -74,6 +74,7 @@ impl DiskStore {
             committed.totals -= hidden;
             self.shared.commit.store(self.commit, Ordering::Release);
         }
+        self.shared.totals.evict();
         self.sample_growth();
         self.forget_staged();
         Ok(())

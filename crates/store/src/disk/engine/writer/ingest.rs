@@ -288,14 +288,14 @@ impl DiskStore {
         self.check_dir()?;
         let replaced = {
             let mut shown = shared.committed.write();
-            shared.totals.clear();
+            let totals = shared.totals.clear();
             shared.change_version(|next| {
                 next.runs.extend(run);
                 next.generation += 1;
             });
             let generation = shared.version().generation;
             shared.count_cache.lock().forget(generation);
-            std::mem::replace(&mut *shown, committed)
+            (std::mem::replace(&mut *shown, committed), totals)
         };
         drop(manifest);
         drop(replaced);

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::*;
 use crate::disk::run::Run;
-use crate::disk::totals::Request;
+use crate::disk::totals::{Request, Seeding};
 use headcount_model::{LimitMeasure, Scope, TotalsOf};
 
 const ALWAYS: [u64; 2] = [0, u64::MAX];
@@ -323,7 +323,10 @@ fn slow_reads_keep_at_most_one_former_copy_of_a_table() {
         known.commit(&mut store, &users(1, 9 * round..9 * round + 9));
         known.spend(&store, 1, &sum(ALWAYS, &format!("d={}", 9 * round)));
         let requests = [(0, Request::of_scope(&limit[0]))];
-        let mut snapshots = store.shared.totals.snapshot(&tenant(1), requests, true);
+        let mut snapshots = store
+            .shared
+            .totals
+            .snapshots(&tenant(1), requests, Seeding::AtOnce);
         snapshots
             .pop()
             .and_then(|snapshot| snapshot.table)
@@ -363,15 +366,13 @@ fn a_large_table_displaces_a_limit_only_if_it_is_read_again() {
 }
 
 #[test]
-fn commits_drop_a_table_that_outgrows_its_share_or_is_not_read() {
+fn commits_drop_a_table_that_outgrows_its_share() {
     let (mut store, mut known) = store_of(512 << 10);
     let (plain, by_user) = (sum(ALWAYS, ""), sum(ALWAYS, "d=7"));
     known.commit(&mut store, &users(1, 0..9));
     known.spend(&store, 1, &[&plain[..], &by_user].concat());
     known.commit(&mut store, &users(1, 9..2_000));
     assert!(known.is_warm(&store, 1, &plain) && !known.is_warm(&store, 1, &by_user));
-    known.commit(&mut store, &users(1, 2_000..7_001));
-    assert!(!known.is_warm(&store, 1, &plain));
 }
 
 /// A twentieth of the default memory, of 200,000 pairs of user and model, and of 20,000 tenants.

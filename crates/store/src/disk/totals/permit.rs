@@ -1,0 +1,52 @@
+//! The permit that a read needs to fill a large table, or to finish a long seeding without its
+//! caller.
+//!
+//! Invariant: at most one read of a store holds the permit, and one scan of that read uses it.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::{Mutex, MutexGuard};
+
+/// One read's claim to its store's permit. Dropping the claim releases the permit.
+pub(crate) struct SeedingPermit<'c> {
+    /// Whether any read of the store holds the permit.
+    is_taken: &'c AtomicBool,
+    is_held: AtomicBool,
+    /// A page of many tenants scans on several threads.
+    scan: Mutex<()>,
+}
+
+impl<'c> SeedingPermit<'c> {
+    pub(super) fn new(is_taken: &'c AtomicBool) -> Self {
+        Self {
+            is_taken,
+            is_held: AtomicBool::new(false),
+            scan: Mutex::new(()),
+        }
+    }
+
+    pub(crate) fn is_held(&self) -> bool {
+        self.is_held.load(Ordering::Relaxed)
+    }
+
+    /// Takes the permit if it is free. Returns whether this read holds it.
+    pub(crate) fn try_acquire(&self) -> bool {
+        if !self.is_held() && !self.is_taken.swap(true, Ordering::Acquire) {
+            self.is_held.store(true, Ordering::Relaxed);
+        }
+        self.is_held()
+    }
+
+    /// Lets one scan collect up to a tenant's share of the cache.
+    pub(crate) fn try_reserve(&self) -> Option<MutexGuard<'_, ()>> {
+        self.try_acquire().then(|| self.scan.try_lock())?
+    }
+}
+
+impl Drop for SeedingPermit<'_> {
+    fn drop(&mut self) {
+        if self.is_held() {
+            self.is_taken.store(false, Ordering::Release);
+        }
+    }
+}

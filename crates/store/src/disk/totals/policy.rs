@@ -1,0 +1,200 @@
+//! The policy of the cache of running totals, as pure functions.
+//!
+//! Invariant: the policy decides only what a read costs, never what the read returns.
+//!
+//! 1. A tenant may use half of the cache and 64 entries, and beyond that evicts its own.
+//! 2. Eviction takes the least recently read entry of the first [`Class`] that has one.
+//! 3. The classes are superseded periods, overlapping periods, large tables that were requested
+//!    only once, and tables in use.
+//! 4. An overlapping period gets its table only after 8 scans.
+//! 5. An evicted large table is seeded again after one scan, and after up to 256 if it keeps being
+//!    evicted or never fits.
+
+use std::ops::Range;
+
+/// The most entries of a tenant.
+pub(super) const ENTRIES_MAX: usize = 64;
+/// The least and the greatest share of a tenant. Offsets in a table have 32 bits.
+const SHARE_BYTES_MIN: usize = 64 << 10;
+const SHARE_BYTES_MAX: usize = 2 << 30;
+/// A period with this many [rivals](are_rivals) is [`Class::Overlapping`].
+pub(super) const RIVALS_MIN: usize = 5;
+/// A period is no longer a rival once its rivals have been read this often without it. Otherwise a
+/// limit with only a start would become overlapping in its sixth month.
+const RIVAL_READS_MAX: u32 = 128;
+/// The scans before an overlapping period gets its table.
+const OVERLAPPING_SCANS: u32 = 8;
+/// The most scans between two attempts to seed a table.
+const BACKOFF_SCANS_MAX: u32 = 256;
+
+/// The memory limits of a cache.
+#[derive(Clone, Copy)]
+pub(super) struct Budget {
+    /// The limit of a tenant.
+    pub(super) share_bytes: usize,
+}
+
+impl Budget {
+    pub(super) fn new(bytes_max: usize) -> Self {
+        let share_bytes = (bytes_max / 2).clamp(SHARE_BYTES_MIN, SHARE_BYTES_MAX);
+        Self { share_bytes }
+    }
+
+    /// The limit of all entries, including evicted ones that are not freed yet.
+    pub(super) fn bytes_max(self) -> usize {
+        self.share_bytes.saturating_mul(2)
+    }
+
+    /// Eviction begins here. The last sixteenth lets tables grow under a lock, and others be
+    /// evicted and freed after its release.
+    pub(super) fn eviction_bytes(self) -> usize {
+        self.bytes_max() / 16 * 15
+    }
+
+    /// Whether seeding a table costs much more than a scan. A tenant's share holds all its entries
+    /// if none is large.
+    pub(super) fn is_large(self, bytes: usize) -> bool {
+        bytes > self.share_bytes / ENTRIES_MAX
+    }
+}
+
+/// The classes of entries, in the order of eviction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Class {
+    /// A [later period](supersedes) of the same subject was read since: yesterday's quota.
+    Superseded,
+    /// One of many [rivals](are_rivals), as when each user's month begins on another day. Such
+    /// tables would otherwise fill the cache with many copies of the same rows.
+    Overlapping,
+    /// A large table that only one read has requested, such as a report's.
+    RequestedOnce,
+    /// All others.
+    InUse,
+}
+
+/// An entry's place in the order of eviction: the least rank goes first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Rank {
+    class: Class,
+    /// A tick of the cache's clock. No two entries have the same.
+    last_read: u64,
+}
+
+/// Whether a read of the period `read` suggests that a period of the same subject is over.
+pub(super) fn supersedes(read: &Range<u64>, other: &Range<u64>) -> bool {
+    other.end <= read.start
+}
+
+/// Whether two periods of one subject look like the same limit for different users: they overlap,
+/// and have about the same length. So the days of many time zones are no rivals of their month.
+pub(super) fn are_rivals(one: &Range<u64>, other: &Range<u64>) -> bool {
+    let (length, other_length) = (one.end - one.start, other.end - other.start);
+    let do_overlap = one.start < other.end && other.start < one.end;
+    do_overlap && length.max(other_length) / 3 < length.min(other_length)
+}
+
+/// What the policy remembers of an entry. It outlives an evicted large table.
+pub(super) struct History {
+    class: Class,
+    last_read: u64,
+    /// The reads of the entry's rivals since its own last read.
+    rival_reads: u32,
+    /// The reads that the present table has served.
+    hits: u32,
+    /// The scans before a missing table is seeded.
+    scans_left: u32,
+    /// `scans_left` after the next eviction.
+    backoff_scans: u32,
+}
+
+impl History {
+    /// The history of an entry that a read creates.
+    pub(super) fn new(now: u64, is_overlapping: bool) -> Self {
+        let (class, scans_left) = if is_overlapping {
+            (Class::Overlapping, OVERLAPPING_SCANS)
+        } else {
+            (Class::RequestedOnce, 0)
+        };
+        Self {
+            class,
+            last_read: now,
+            rival_reads: 0,
+            hits: 0,
+            scans_left,
+            backoff_scans: 1,
+        }
+    }
+
+    pub(super) fn rank(&self, is_large: bool) -> Rank {
+        let class = match self.class {
+            // In a cache that is full of idle tables, a new entry must live until its second read.
+            Class::RequestedOnce if !is_large => Class::InUse,
+            class => class,
+        };
+        let last_read = self.last_read;
+        Rank { class, last_read }
+    }
+
+    pub(super) fn is_read_since(&self, tick: u64) -> bool {
+        self.last_read > tick
+    }
+
+    pub(super) fn is_superseded(&self) -> bool {
+        self.class == Class::Superseded
+    }
+
+    /// Whether the entry was read recently enough to count as a rival.
+    pub(super) fn is_recent(&self) -> bool {
+        self.rival_reads < RIVAL_READS_MAX
+    }
+
+    /// Whether a read may seed the entry's missing table.
+    pub(super) fn may_seed(&self) -> bool {
+        self.scans_left == 0
+    }
+
+    /// Notes any read but the first.
+    pub(super) fn note_read(&mut self, now: u64, is_overlapping: bool, is_hit: bool) {
+        self.class = if is_overlapping {
+            Class::Overlapping
+        } else {
+            Class::InUse
+        };
+        self.last_read = now;
+        self.rival_reads = 0;
+        self.hits = self.hits.saturating_add(is_hit.into());
+    }
+
+    /// Notes the read of a rival. If that rival is overlapping, so is this entry.
+    pub(super) fn note_rival_read(&mut self, is_overlapping: bool) {
+        self.rival_reads += 1;
+        if is_overlapping {
+            self.class = Class::Overlapping;
+        }
+    }
+
+    pub(super) fn note_superseded(&mut self) {
+        self.class = Class::Superseded;
+    }
+
+    /// Notes a whole scan that the table would have saved.
+    pub(super) fn note_scan(&mut self) {
+        self.scans_left = self.scans_left.saturating_sub(1);
+    }
+
+    /// Notes that the entry has lost its large table. Tables that keep displacing each other are
+    /// seeded ever more rarely. The entry counts as just read, or it would be the next victim.
+    pub(super) fn note_evicted(&mut self, now: u64) {
+        if std::mem::take(&mut self.hits) > BACKOFF_SCANS_MAX {
+            self.backoff_scans = 1;
+        }
+        self.last_read = now;
+        self.scans_left = self.backoff_scans;
+        self.backoff_scans = BACKOFF_SCANS_MAX.min(4 * self.backoff_scans);
+    }
+
+    /// Notes that the entry's table alone exceeds a tenant's share.
+    pub(super) fn note_oversized(&mut self) {
+        self.scans_left = BACKOFF_SCANS_MAX;
+    }
+}

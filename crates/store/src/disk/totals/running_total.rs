@@ -1,0 +1,222 @@
+//! One running total: how commits update it, and how reads seed it and move its period.
+//!
+//! Invariant: `table` plus `recent` is the sum of the period's lines as of the last commit. A move
+//! changes neither before its scan is complete, so a read may be abandoned at any point.
+//!
+//! A read scans the difference between two periods in its snapshot, while the [`Move`] collects
+//! that difference from later commits. Seeding is a move from the empty period.
+
+use std::ops::Range;
+use std::sync::{Arc, Weak};
+
+use super::table::{Table, Totals, key_of};
+use super::{Request, Subject};
+use headcount_model::{Labels, VersionParts};
+
+/// How far a bound of a read may be ahead of a table, so that a window can jump by a day.
+const AHEAD_MS_MAX: u64 = 25 * 3_600_000;
+/// The same without a table. It is short, so that different periods do not pass as one.
+const AHEAD_UNSEEDED_MS_MAX: u64 = 3_600_000;
+/// How far a bound may be behind: enough for spends out of order. Longer windows get own tables.
+const BEHIND_MS_MAX: u64 = 30_000;
+/// Beyond this many recent rows, a table that reads still use is copied.
+const RECENT_ROWS_MAX: u32 = if cfg!(test) { 2 } else { 4_096 };
+/// The memory of an entry, with its part of the cache's maps, and of each text of its subject.
+const ENTRY_BYTES: usize = 528;
+const TEXT_BYTES: usize = 48;
+
+/// A read's snapshot of a running total.
+pub(crate) struct TableSnapshot {
+    pub(crate) subject: Arc<Subject>,
+    /// `None` if the read must seed the table.
+    pub(crate) table: Option<Arc<Table>>,
+    pub(crate) recent: Option<Box<Table>>,
+    pub(crate) covered: Range<u64>,
+    /// The period to which this read moves the table.
+    pub(crate) target: Option<Arc<Range<u64>>>,
+    /// The indexes of the requests that the table serves.
+    pub(crate) requests: Vec<usize>,
+}
+
+/// What the read of a [`TableSnapshot`] has scanned for its move.
+pub(crate) struct Scanned {
+    /// The new table, if the move is a seeding.
+    pub(crate) seed: Option<Table>,
+    /// The rest of the difference between the two periods.
+    pub(crate) edges: Table,
+}
+
+struct Move {
+    target: Range<u64>,
+    /// The [`TableSnapshot::target`] of the read. Dangles once the read is abandoned.
+    read: Weak<Range<u64>>,
+    later: Table,
+}
+
+pub(super) struct RunningTotal {
+    pub(super) subject: Arc<Subject>,
+    pub(super) period: Range<u64>,
+    table: Option<Arc<Table>>,
+    /// The changes that wait while reads use the table.
+    recent: Option<Box<Table>>,
+    moving: Option<Box<Move>>,
+    /// The table before its last copy. There is no further copy while reads still use this one.
+    former: Weak<Table>,
+}
+
+impl RunningTotal {
+    /// A running total without a table.
+    pub(super) fn new(subject: Arc<Subject>, period: Range<u64>) -> Self {
+        Self {
+            subject,
+            period,
+            table: None,
+            recent: None,
+            moving: None,
+            former: Weak::new(),
+        }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        let (of, later) = (&self.subject, self.moving.as_ref().map(|to| &to.later));
+        let texts = of.filter.values().flatten().chain(&of.names);
+        let texts = (texts.chain([&of.meter])).map(|text| TEXT_BYTES + text.len());
+        let tables = [self.table.as_deref(), self.recent.as_deref(), later].into_iter();
+        ENTRY_BYTES + texts.sum::<usize>() + tables.flatten().map(Table::bytes).sum::<usize>()
+    }
+
+    pub(super) fn has_table(&self) -> bool {
+        self.table.is_some()
+    }
+
+    /// Whether there is a table, or one is being seeded.
+    pub(super) fn is_active(&self) -> bool {
+        self.table.is_some() || self.moving.is_some()
+    }
+
+    /// No line from this time on changes the total.
+    pub(super) fn end_ms(&self) -> u64 {
+        let target_end = self.moving.as_ref().map_or(0, |to| to.target.end);
+        self.period.end.max(target_end)
+    }
+
+    pub(super) fn is_source_of(&self, snapshot: &TableSnapshot) -> bool {
+        Arc::ptr_eq(&self.subject, &snapshot.subject)
+    }
+
+    /// Whether the present move belongs to the read of this snapshot.
+    pub(super) fn is_moved_by(&self, snapshot: &TableSnapshot) -> bool {
+        let both = self.moving.as_ref().zip(snapshot.target.as_ref());
+        both.is_some_and(|(to, target)| std::ptr::eq(to.read.as_ptr(), Arc::as_ptr(target)))
+    }
+
+    /// The milliseconds that a read would scan; `None` if the total is of no use to the read.
+    pub(super) fn distance(&self, request: &Request<'_>) -> Option<u64> {
+        let ahead_ms = if self.has_table() {
+            AHEAD_MS_MAX
+        } else {
+            AHEAD_UNSEEDED_MS_MAX
+        };
+        let gap = |covered: u64, bound: u64| {
+            let near = covered.saturating_sub(BEHIND_MS_MAX)..=covered.saturating_add(ahead_ms);
+            near.contains(&bound).then(|| covered.abs_diff(bound))
+        };
+        let Range { start, end } = request.period;
+        let edges = gap(self.period.start, start)? + gap(self.period.end, end)?;
+        (edges < end - start && request.is_served_by(&self.subject)).then_some(edges)
+    }
+
+    /// Begins a move to `period` if that is ahead, or a seeding if there is no table. `None` while
+    /// another read is seeding.
+    pub(super) fn snapshot(
+        &mut self,
+        period: &Range<u64>,
+        request: usize,
+    ) -> Option<TableSnapshot> {
+        self.moving.take_if(|to| to.read.strong_count() == 0);
+        let covered = if self.has_table() {
+            self.merge_recent();
+            self.period.clone()
+        } else if self.moving.is_some() {
+            return None;
+        } else {
+            self.period = period.clone();
+            period.start..period.start
+        };
+        let is_ahead = period.start > covered.start || period.end > covered.end;
+        let target = (is_ahead && self.moving.is_none()).then(|| Arc::new(period.clone()));
+        if let Some(target) = &target {
+            self.moving = Some(Box::new(Move {
+                target: period.clone(),
+                read: Arc::downgrade(target),
+                later: Table::default(),
+            }));
+        }
+        Some(TableSnapshot {
+            subject: Arc::clone(&self.subject),
+            table: self.table.clone(),
+            recent: self.recent.clone(),
+            covered,
+            target,
+            requests: vec![request],
+        })
+    }
+
+    /// Adds the recent rows to the table if no read uses it, or to a copy if they are many.
+    fn merge_recent(&mut self) {
+        let Some(table) = &mut self.table else { return };
+        let is_free = Arc::strong_count(table) == 1;
+        let may_copy = self.former.strong_count() == 0;
+        let is_due = |rows: &mut Box<Table>| is_free || may_copy && rows.len() > RECENT_ROWS_MAX;
+        if let Some(rows) = self.recent.take_if(is_due) {
+            if !is_free {
+                self.former = Arc::downgrade(table);
+            }
+            Arc::make_mut(table).add_all(&rows, 1);
+        }
+        if self.recent.is_none() && table.is_sparse() {
+            let mut dense = Table::default().counting(self.subject.counted);
+            dense.add_all(table, 1);
+            *table = Arc::new(dense);
+        }
+    }
+
+    /// Adds a committed line.
+    pub(super) fn add(&mut self, line: VersionParts<'_>, sign: i64, buffer: &mut String) {
+        let (of, time_ms) = (&self.subject, &line.time_ms);
+        let is_covered = self.table.is_some() && self.period.contains(time_ms);
+        let moving = self.moving.as_ref().filter(|to| to.read.strong_count() > 0);
+        let is_moved = moving.is_some_and(|to| to.target.contains(time_ms) != is_covered);
+        let text = |name: &String| Labels::of(line.labels).dimension(name);
+        if (is_covered || is_moved)
+            && let Some(value) = line.value(&of.meter)
+            && (of.filter.iter()).all(|(name, allowed)| allowed.contains(text(name)))
+        {
+            let key = key_of(buffer, of.names.iter().map(text));
+            let added = Totals::new(1, value).signed(sign);
+            if let Some(to) = self.moving.as_mut().filter(|_| is_moved) {
+                (to.later).add(key, added.signed(if is_covered { -1 } else { 1 }));
+            }
+            if let Some(table) = self.table.as_mut().filter(|_| is_covered) {
+                let table = Arc::get_mut(table);
+                (table.unwrap_or_else(|| self.recent.get_or_insert_default())).add(key, added);
+            }
+        }
+    }
+
+    /// Completes the present move with what [its read](Self::is_moved_by) has scanned.
+    pub(super) fn arrive(&mut self, Scanned { seed, mut edges }: Scanned) {
+        let Some(to) = self.moving.take() else { return };
+        edges.add_all(&to.later, 1);
+        self.recent.iter().for_each(|rows| edges.add_all(rows, 1));
+        self.recent = (edges.len() > 0).then(|| Box::new(edges));
+        self.table = self.table.take().or(seed.map(Arc::new));
+        self.period = to.target;
+    }
+
+    /// Takes the table and its move, and leaves the subject and the period.
+    pub(super) fn take_table(&mut self) -> Self {
+        let unseeded = Self::new(Arc::clone(&self.subject), self.period.clone());
+        std::mem::replace(self, unseeded)
+    }
+}

@@ -1,0 +1,298 @@
+//! The entries of one tenant: which entry serves a read, what the read tells the policy, and which
+//! entries a commit updates.
+//!
+//! Invariant: after each operation the entries are within the tenant's share, charged at their
+//! present size, and sorted by their end, the latest first. A commit relies on that order to skip
+//! past periods.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use super::accounts::{Accounts, Charge};
+use super::policy::{self, Budget, ENTRIES_MAX, History, RIVALS_MIN, Rank};
+use super::running_total::{RunningTotal, Scanned};
+use super::{Request, TableSnapshot};
+use crate::disk::chunk::record::StagedChange;
+use headcount_model::TenantName;
+
+/// A running total, which may lack its table, and what the cache knows about it.
+pub(super) struct Entry {
+    pub(super) total: RunningTotal,
+    history: History,
+    pub(super) charge: Charge,
+}
+
+fn charge_of(total: &RunningTotal, history: &History, budget: Budget) -> Charge {
+    let bytes = total.bytes();
+    let rank = history.rank(budget.is_large(bytes));
+    Charge { rank, bytes }
+}
+
+impl Entry {
+    fn recharge(&mut self, accounts: &mut Accounts) {
+        let charge = charge_of(&self.total, &self.history, accounts.budget);
+        accounts.change(self.charge, charge);
+        self.charge = charge;
+    }
+
+    fn is_rival_of(&self, request: &Request<'_>) -> bool {
+        !self.history.is_superseded()
+            && self.history.is_recent()
+            && policy::are_rivals(&self.total.period, &request.period)
+            && request.is_served_by(&self.total.subject)
+    }
+
+    fn is_superseded_by(&self, request: &Request<'_>) -> bool {
+        !self.history.is_superseded()
+            && policy::supersedes(&request.period, &self.total.period)
+            && request.is_served_by(&self.total.subject)
+    }
+}
+
+/// When a missing table is first seeded.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Seeding {
+    /// By the first read: a spend, or a read whose scan would do the same work.
+    AtOnce,
+    /// By the read that follows a whole scan.
+    AfterScan,
+}
+
+/// What a read gets from the cache.
+#[derive(Default)]
+pub(super) struct Found {
+    pub(super) snapshots: Vec<TableSnapshot>,
+    /// The requests that found a table, and the others.
+    pub(super) hits: u64,
+    pub(super) misses: u64,
+}
+
+/// A tenant's entries, together with the accounts that their changes are charged to.
+pub(super) struct Tenant<'t> {
+    pub(super) name: &'t TenantName,
+    pub(super) entries: &'t mut Vec<Entry>,
+    pub(super) accounts: &'t mut Accounts,
+}
+
+impl Tenant<'_> {
+    /// Takes the snapshots for the numbered requests of one read.
+    pub(super) fn read<'q>(
+        &mut self,
+        requests: impl IntoIterator<Item = (usize, Request<'q>)>,
+        seeding: Seeding,
+    ) -> Found {
+        let (began, mut found) = (self.accounts.tick(), Found::default());
+        for (number, request) in requests {
+            let at = match self.nearest(&request) {
+                Some(at) if self.entries[at].history.is_read_since(began) => at,
+                Some(at) => self.read_again(at, &request),
+                None if seeding == Seeding::AtOnce => self.create(&request),
+                None => {
+                    found.misses += 1;
+                    continue;
+                }
+            };
+            let entry = &mut self.entries[at];
+            if entry.total.has_table() {
+                found.hits += 1;
+            } else {
+                found.misses += 1;
+            }
+            let mut taken = found.snapshots.iter_mut();
+            if let Some(taken) = taken.find(|taken| entry.total.is_source_of(taken)) {
+                taken.requests.push(number);
+            } else if entry.total.has_table() || entry.history.may_seed() {
+                (found.snapshots).extend(entry.total.snapshot(&request.period, number));
+            }
+            entry.recharge(self.accounts);
+        }
+        self.settle();
+        found
+    }
+
+    /// Records a whole scan that a table would have saved.
+    pub(super) fn note_scan(&mut self, request: &Request<'_>) {
+        let at = self.nearest(request);
+        let at = at.unwrap_or_else(|| self.create(request));
+        let Entry { total, history, .. } = &mut self.entries[at];
+        if !total.is_active() {
+            history.note_scan();
+            // The entry follows a rolling window.
+            total.period = request.period.clone();
+        }
+        self.settle();
+    }
+
+    /// Completes the move of a snapshot. Takes `scanned`, unless the entry was evicted meanwhile.
+    pub(super) fn arrive(&mut self, snapshot: &TableSnapshot, scanned: &mut Option<Scanned>) {
+        if let Some(at) = self.moved_by(snapshot)
+            && let Some(scanned) = scanned.take()
+        {
+            self.entries[at].total.arrive(scanned);
+            self.entries[at].recharge(self.accounts);
+        }
+        self.settle();
+    }
+
+    /// Ends the move of a snapshot whose scan has exceeded the tenant's share.
+    pub(super) fn note_oversized(&mut self, snapshot: &TableSnapshot) {
+        if let Some(at) = self.moved_by(snapshot) {
+            self.evict_table(at);
+            self.entries[at].history.note_oversized();
+        }
+        self.settle();
+    }
+
+    /// Adds the lines of some changes, and returns whether a table has grown.
+    pub(super) fn add(&mut self, changes: &[StagedChange], buffer: &mut String) -> bool {
+        let mut visited = 0;
+        for change in changes {
+            change.each_line(|line, sign| {
+                for (at, entry) in self.entries.iter_mut().enumerate() {
+                    if entry.total.end_ms() <= line.time_ms {
+                        break;
+                    }
+                    entry.total.add(line, sign, buffer);
+                    visited = visited.max(at + 1);
+                }
+            });
+        }
+        let bytes_before = self.accounts.bytes();
+        for entry in &mut self.entries[..visited] {
+            entry.recharge(self.accounts);
+        }
+        let has_grown = self.accounts.bytes() > bytes_before;
+        if has_grown {
+            self.settle();
+        }
+        has_grown
+    }
+
+    /// Evicts the entry that has this rank.
+    pub(super) fn evict_ranked(&mut self, rank: Rank) {
+        let mut ranks = self.entries.iter().map(|entry| entry.charge.rank);
+        #[expect(clippy::expect_used, reason = "an assertion on the accounts")]
+        let at = (ranks.position(|other| other == rank)).expect("each rank must have its entry");
+        self.evict(at);
+        self.settle();
+    }
+
+    /// Removes the entries that are not to be kept.
+    pub(super) fn retain(&mut self, keeps: impl Fn(&RunningTotal) -> bool) {
+        for at in (0..self.entries.len()).rev() {
+            if !keeps(&self.entries[at].total) {
+                self.remove(at);
+            }
+        }
+    }
+
+    /// The entry that leaves the least to scan, preferably one with a table.
+    fn nearest(&self, request: &Request<'_>) -> Option<usize> {
+        let totals = self.entries.iter().map(|entry| &entry.total).enumerate();
+        let useful = totals.filter_map(|(at, total)| Some((at, total, total.distance(request)?)));
+        let nearest = useful.min_by_key(|(_, total, distance)| (*distance, !total.is_active()));
+        nearest.map(|(at, ..)| at)
+    }
+
+    fn moved_by(&self, snapshot: &TableSnapshot) -> Option<usize> {
+        (self.entries.iter()).position(|entry| entry.total.is_moved_by(snapshot))
+    }
+
+    fn create(&mut self, request: &Request<'_>) -> usize {
+        let is_overlapping = self.inform_others(None, request);
+        if self.entries.len() >= ENTRIES_MAX {
+            self.remove(self.victim());
+        }
+        let total = RunningTotal::new(Arc::new(request.subject()), request.period.clone());
+        let history = History::new(self.accounts.tick(), is_overlapping);
+        let charge = charge_of(&total, &history, self.accounts.budget);
+        self.accounts.add(self.name.clone(), charge);
+        // Most tenants have one or two entries, and spare capacity is not charged.
+        self.entries.reserve_exact(1);
+        self.entries.push(Entry {
+            total,
+            history,
+            charge,
+        });
+        self.entries.len() - 1
+    }
+
+    fn read_again(&mut self, at: usize, request: &Request<'_>) -> usize {
+        let is_overlapping = self.inform_others(Some(at), request);
+        let Entry { total, history, .. } = &mut self.entries[at];
+        history.note_read(self.accounts.tick(), is_overlapping, total.has_table());
+        at
+    }
+
+    /// Notes a request in the entries that it supersedes or rivals. `served` is the request's own
+    /// entry. Returns whether the request's period is overlapping.
+    fn inform_others(&mut self, served: Option<usize>, request: &Request<'_>) -> bool {
+        let others = (self.entries.iter().enumerate()).filter(|(at, _)| Some(*at) != served);
+        let rivals = others.filter(|(_, entry)| entry.is_rival_of(request));
+        let is_overlapping = rivals.take(RIVALS_MIN).count() == RIVALS_MIN;
+        let others = (self.entries.iter_mut().enumerate()).filter(|(at, _)| Some(*at) != served);
+        for (_, entry) in others {
+            if entry.is_superseded_by(request) {
+                entry.history.note_superseded();
+            } else if entry.is_rival_of(request) {
+                entry.history.note_rival_read(is_overlapping);
+            } else {
+                continue;
+            }
+            entry.recharge(self.accounts);
+        }
+        is_overlapping
+    }
+
+    /// Restores the invariant.
+    fn settle(&mut self) {
+        let share_bytes = self.accounts.budget.share_bytes;
+        while self.bytes() > share_bytes {
+            // Evicting others would not make room for a table that exceeds the share alone.
+            let oversized = |entry: &Entry| entry.charge.bytes > share_bytes;
+            match self.entries.iter().position(oversized) {
+                Some(at) if self.entries[at].total.is_active() => {
+                    self.evict_table(at);
+                    self.entries[at].history.note_oversized();
+                }
+                Some(at) => self.remove(at),
+                None => self.evict(self.victim()),
+            }
+        }
+        (self.entries).sort_by_key(|entry| Reverse(entry.total.end_ms()));
+    }
+
+    fn bytes(&self) -> usize {
+        self.entries.iter().map(|entry| entry.charge.bytes).sum()
+    }
+
+    /// The entry with the least rank. The tenant must have an entry.
+    fn victim(&self) -> usize {
+        let least = (0..self.entries.len()).min_by_key(|at| self.entries[*at].charge.rank);
+        least.unwrap_or_default()
+    }
+
+    /// A large table leaves its entry behind, which delays the table's return.
+    fn evict(&mut self, at: usize) {
+        let Entry { total, charge, .. } = &self.entries[at];
+        if total.is_active() && self.accounts.budget.is_large(charge.bytes) {
+            self.evict_table(at);
+        } else {
+            self.remove(at);
+        }
+    }
+
+    fn evict_table(&mut self, at: usize) {
+        let entry = &mut self.entries[at];
+        self.accounts.evicted.push(entry.total.take_table());
+        entry.history.note_evicted(self.accounts.tick());
+        entry.recharge(self.accounts);
+    }
+
+    fn remove(&mut self, at: usize) {
+        let entry = self.entries.remove(at);
+        self.entries.shrink_to_fit();
+        self.accounts.remove(entry.charge);
+        self.accounts.evicted.push(entry.total);
+    }
+}
