@@ -1,7 +1,7 @@
 //! Answers usage and meter queries. Short scans run immediately, long scans a few at a time.
 //!
-//! Invariant: a scan ends when its query is dropped. A queued query pins no memtable and no file of
-//! the store.
+//! Invariant: a scan ends when its query is dropped, except for one seeding of a running total in
+//! each store. A queued query pins no memtable and no file of the store.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};

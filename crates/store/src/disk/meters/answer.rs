@@ -256,14 +256,26 @@ impl Begun {
         (read.is_ok() && !found.page.tenants.is_empty()).then_some(found)
     }
 
+    /// Whether the read seeds or moves a table of its only tenant.
+    fn fills_a_table(&self) -> bool {
+        let mut snapshots = (self.scope_snapshots.iter()).chain(self.page_snapshots.values());
+        self.question.tenant().is_some() && snapshots.any(|snapshot| snapshot.target.is_some())
+    }
+
     /// Reads the runs and completes the answer; `None` if the read gave up. Can be retried.
+    ///
+    /// A read that fills a table does not give up if it gets the permit. Otherwise a table whose
+    /// scan takes longer than callers wait would never exist.
     pub(crate) fn finish(
         &self,
         runs: &[Arc<Run>],
         gives_up: GivesUp<'_>,
     ) -> Result<Option<MeterAnswer>, StoreError> {
         let permit = self.cache.as_ref().map(|cache| cache.permit());
-        let found = self.read(runs, &Work::new(gives_up), permit.as_ref());
+        let must_finish =
+            || self.fills_a_table() && permit.as_ref().is_some_and(SeedingPermit::try_acquire);
+        let gives_up = |rows| gives_up(rows) && !must_finish();
+        let found = self.read(runs, &Work::new(&gives_up), permit.as_ref());
         self.cache.iter().for_each(|cache| cache.evict());
         match found {
             Ok(found) => Ok(Some(found)),

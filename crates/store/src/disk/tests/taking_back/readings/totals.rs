@@ -150,6 +150,10 @@ impl Paused {
         Self(pending, version.runs.clone())
     }
 
+    fn finishes_without_its_caller(self) -> bool {
+        self.0.finish(&self.1, &|_| true).expect("read").is_some()
+    }
+
     /// The totals, and about how many rows were read.
     fn finish(self) -> (Vec<Option<Decimal>>, u64) {
         let rows = AtomicU64::new(0);
@@ -236,13 +240,10 @@ fn a_corrected_amount_counts_while_a_read_uses_the_table() {
 fn a_seeding_that_gives_up_or_misses_a_catch_up_leaves_no_table() {
     let ((mut store, mut known), scopes) = (store_of(16 << 20), sum(ALWAYS, "d=7,2001"));
     known.commit(&mut store, &users(1, 0..2_000));
-    assert_eq!(
-        Paused::new(&store, &scopes)
-            .0
-            .finish(&[], &|_| true)
-            .expect("read"),
-        None
-    );
+    let other_seeding = store.shared.totals.permit();
+    assert!(other_seeding.try_acquire());
+    assert!(!Paused::new(&store, &scopes).finishes_without_its_caller());
+    drop(other_seeding);
     let (stale, before) = (Paused::new(&store, &scopes), known.totals(1, &scopes));
     let mut other = open(&SimFiles::new());
     known.commit(&mut other, &users(1, 2_000..2_002));
@@ -251,6 +252,20 @@ fn a_seeding_that_gives_up_or_misses_a_catch_up_leaves_no_table() {
     assert_eq!(stale.finish().0, before);
     assert_eq!(fresh.finish().0, known.totals(1, &scopes));
     assert!(known.is_warm(&store, 1, &scopes));
+}
+
+#[test]
+fn a_seeding_finishes_although_its_caller_has_left() {
+    let (mut store, mut known) = store_of(16 << 20);
+    let scopes = [sum(ALWAYS, "d=7"), sum([0, 99 * HOUR_MS], "d=7")].concat();
+    known.commit(&mut store, &users(1, 0..6_000));
+    flush(&mut store);
+    let (reader, question) = (store.reader(), question(tenant(1), &scopes));
+    // As in a group that was answered, the read may not continue, and nobody runs a long scan.
+    let pending = reader.meters_continuing(&reader.committed(), &question, Arc::new(|| false));
+    drop(pending.finish().expect("read"));
+    assert!(known.is_warm(&store, 1, &scopes));
+    assert!(store.shared.totals.permit().try_acquire());
 }
 
 /// All users together would exceed the tenant's share.
