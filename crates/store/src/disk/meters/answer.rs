@@ -139,7 +139,8 @@ impl Begun {
             // A distinct count creates the table that also has its occurrences.
             requests
                 .sort_by_key(|(_, it)| Reverse((it.period.start, it.period.end, it.is_distinct)));
-            self.scope_snapshots = cache.snapshots(&asked.tenant, requests, Seeding::AtOnce);
+            self.scope_snapshots =
+                cache.snapshots(&asked.tenant, self.horizon, requests, Seeding::AtOnce);
         } else if let Some(asked) = self.question.page()
             && let Some(request) = Request::of_page(asked)
         {
@@ -157,7 +158,8 @@ impl Begun {
             let tenants =
                 tenant.map_or_else(|| cache.tenants(asked, &request), |one| vec![one.clone()]);
             for tenant in tenants.into_iter().filter(|name| !self.erased.hides(name)) {
-                let mut snapshots = cache.snapshots(&tenant, [(0, request.clone())], seeding);
+                let requests = [(0, request.clone())];
+                let mut snapshots = cache.snapshots(&tenant, self.horizon, requests, seeding);
                 if let Some(snapshot) = snapshots.pop() {
                     self.page_snapshots.insert(tenant, snapshot);
                 }

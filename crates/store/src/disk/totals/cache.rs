@@ -4,6 +4,7 @@
 //! Invariant: snapshots are taken and commits are added under the lock of the committed state.
 //! Whoever has released that lock calls [`TotalsCache::evict`], which frees memory under no lock.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -13,9 +14,10 @@ use parking_lot::Mutex;
 use super::entries::Entries;
 use super::policy::Budget;
 use super::running_total::Scanned;
+use super::tenant::Tenant;
 use super::{Request, Seeding, SeedingPermit, TableSnapshot};
 use crate::disk::chunk::record::StagedChange;
-use headcount_model::{ErasedTenants, MeterPageQuery, TenantName};
+use headcount_model::{ErasedTenants, Horizon, MeterPageQuery, TenantName};
 use headcount_telemetry::{self as telemetry, GaugeShare};
 
 struct State {
@@ -69,14 +71,25 @@ impl TotalsCache {
         edited
     }
 
+    fn edit<T>(&self, tenant: &TenantName, edit: impl FnOnce(&mut Tenant<'_>) -> T) -> T {
+        self.locked(|all| all.edit(tenant, edit))
+    }
+
     /// Takes the snapshots for the numbered requests of one read.
+    ///
+    /// An expiry does not visit the cache. The tables that it has cut are removed here, before they
+    /// can serve a read, or by [`Self::purge`].
     pub(crate) fn snapshots<'q>(
         &self,
         tenant: &TenantName,
+        horizon: Horizon,
         requests: impl IntoIterator<Item = (usize, Request<'q>)>,
         seeding: Seeding,
     ) -> Vec<TableSnapshot> {
-        let found = self.locked(|all| all.edit(tenant, |tenant| tenant.read(requests, seeding)));
+        let found = self.edit(tenant, |tenant| {
+            tenant.retain(|total| total.is_unexpired(horizon));
+            tenant.read(requests, seeding)
+        });
         self.hits.increment(found.hits);
         self.misses.increment(found.misses);
         found.snapshots
@@ -89,7 +102,7 @@ impl TotalsCache {
 
     /// Records a whole scan that a table would have saved.
     pub(crate) fn note_scan(&self, tenant: &TenantName, request: &Request<'_>) {
-        self.locked(|all| all.edit(tenant, |tenant| tenant.note_scan(request)));
+        self.edit(tenant, |tenant| tenant.note_scan(request));
         self.evict();
     }
 
@@ -97,22 +110,43 @@ impl TotalsCache {
     pub(crate) fn arrive(&self, tenant: &TenantName, snapshot: &TableSnapshot, scanned: Scanned) {
         // If the entry is gone, the rows are freed here, after the lock.
         let mut scanned = Some(scanned);
-        self.locked(|all| all.edit(tenant, |tenant| tenant.arrive(snapshot, &mut scanned)));
+        self.edit(tenant, |tenant| tenant.arrive(snapshot, &mut scanned));
     }
 
     /// Ends the move of a snapshot whose scan has exceeded a tenant's share.
     pub(crate) fn note_oversized(&self, tenant: &TenantName, snapshot: &TableSnapshot) {
-        self.locked(|all| all.edit(tenant, |tenant| tenant.note_oversized(snapshot)));
+        self.edit(tenant, |tenant| tenant.note_oversized(snapshot));
     }
 
     /// Adds the lines of a commit, and drops the tenants that the commit erases.
     pub(crate) fn commit(&self, changes: &[StagedChange], erased: &ErasedTenants) {
         self.locked(|all| {
             all.commit(changes);
-            for tenant in erased.iter() {
-                all.edit(tenant, |tenant| tenant.retain(|_| false));
-            }
+            erased.iter().for_each(|tenant| all.remove(tenant));
         });
+    }
+
+    /// Drops the entries of these tenants, whose lines have changed without [`Self::commit`].
+    pub(crate) fn remove(&self, tenants: &BTreeSet<TenantName>) {
+        self.locked(|all| tenants.iter().for_each(|tenant| all.remove(tenant)));
+    }
+
+    /// Removes the texts of expired and cancelled lines. The lock is held for one tenant at a time,
+    /// and never while a table is copied.
+    pub(crate) fn purge(&self, horizon: Horizon) {
+        let mut previous = None;
+        while let Some(name) = self.locked(|all| all.next_tenant(previous.as_ref())) {
+            let rewrites = self.edit(&name, |tenant| {
+                tenant.retain(|total| total.is_unexpired(horizon));
+                tenant.begin_rewrites()
+            });
+            for rewrite in rewrites {
+                let new = Arc::new(rewrite.run());
+                self.edit(&name, |tenant| tenant.end_rewrite(&rewrite, &new));
+            }
+            self.evict();
+            previous = Some(name);
+        }
     }
 
     /// Drops all entries, also those that are being seeded. Dropping the result frees them.

@@ -65,6 +65,20 @@ impl Entries {
         edited
     }
 
+    /// The first tenant with entries, or the next one after `previous`.
+    pub(super) fn next_tenant(&self, previous: Option<&TenantName>) -> Option<TenantName> {
+        let start = previous.map_or(Bound::Unbounded, Bound::Excluded);
+        let mut later = self
+            .tenants
+            .range::<TenantName, _>((start, Bound::Unbounded));
+        later.next().map(|(name, _)| name.clone())
+    }
+
+    /// Removes all entries of a tenant.
+    pub(super) fn remove(&mut self, name: &TenantName) {
+        self.edit(name, |tenant| tenant.retain(|_| false));
+    }
+
     /// The first tenants of a page that have an entry for `request`.
     pub(super) fn tenants(&self, query: &MeterPageQuery, request: &Request<'_>) -> Vec<TenantName> {
         let (tenants_max, _) = query.limits();

@@ -11,7 +11,7 @@ use std::sync::{Arc, Weak};
 
 use super::table::{Table, Totals, key_of};
 use super::{Request, Subject};
-use headcount_model::{Labels, VersionParts};
+use headcount_model::{Horizon, Labels, VersionParts};
 
 /// How far a bound of a read may be ahead of a table, so that a window can jump by a day.
 const AHEAD_MS_MAX: u64 = 25 * 3_600_000;
@@ -44,6 +44,20 @@ pub(crate) struct Scanned {
     pub(crate) seed: Option<Table>,
     /// The rest of the difference between the two periods.
     pub(crate) edges: Table,
+}
+
+/// The rows of a running total, which a purge rewrites outside the cache's lock.
+pub(super) struct Rewrite {
+    subject: Arc<Subject>,
+    table: Arc<Table>,
+    recent: Box<Table>,
+}
+
+impl Rewrite {
+    /// The sum of the table and its recent rows, without empty rows.
+    pub(super) fn run(&self) -> Table {
+        self.table.plus_without_empty_rows(&self.recent)
+    }
 }
 
 struct Move {
@@ -175,10 +189,44 @@ impl RunningTotal {
             Arc::make_mut(table).add_all(&rows, 1);
         }
         if self.recent.is_none() && table.is_sparse() {
-            let mut dense = Table::default().counting(self.subject.counted);
-            dense.add_all(table, 1);
-            *table = Arc::new(dense);
+            *table = Arc::new(table.without_empty_rows());
         }
+    }
+
+    /// Whether the period has no expired part. The lines before the horizon can no longer be
+    /// scanned, so a table that includes them cannot be moved either.
+    pub(super) fn is_unexpired(&self, horizon: Horizon) -> bool {
+        self.period.start >= horizon.ms()
+    }
+
+    /// Begins to remove the keys of cancelled lines, for a purge. Abandons a move, whose scan may
+    /// have such keys. `None` if the table needs no rewrite.
+    pub(super) fn begin_rewrite(&mut self) -> Option<Rewrite> {
+        self.moving = None;
+        let table = self.table.as_ref()?;
+        (table.has_empty_rows() || self.recent.is_some()).then(|| Rewrite {
+            subject: Arc::clone(&self.subject),
+            table: Arc::clone(table),
+            recent: self.recent.clone().unwrap_or_default(),
+        })
+    }
+
+    pub(super) fn is_rewritten_by(&self, rewrite: &Rewrite) -> bool {
+        Arc::ptr_eq(&self.subject, &rewrite.subject)
+    }
+
+    /// Installs the [new table](Rewrite::run). Returns `false` if a read has replaced the old one.
+    pub(super) fn end_rewrite(&mut self, rewrite: &Rewrite, new: &Arc<Table>) -> bool {
+        let is_old = |table: &&mut Arc<Table>| Arc::ptr_eq(table, &rewrite.table);
+        let Some(table) = self.table.as_mut().filter(is_old) else {
+            return false;
+        };
+        *table = Arc::clone(new);
+        let mut recent = self.recent.take().unwrap_or_default();
+        recent.add_all(&rewrite.recent, -1);
+        let recent = recent.without_empty_rows();
+        self.recent = (recent.len() > 0).then(|| Box::new(recent));
+        true
     }
 
     /// Adds a committed line.

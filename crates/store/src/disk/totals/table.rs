@@ -187,6 +187,33 @@ impl Table {
         (self.distinct.as_ref()).map_or(0, |of| of.counts.get(rest).count)
     }
 
+    /// Whether a table of whole lines, which has no negative count, has an empty row.
+    pub(super) fn has_empty_rows(&self) -> bool {
+        i64::from(self.len()) > self.live
+    }
+
+    pub(super) fn without_empty_rows(&self) -> Self {
+        self.plus_without_empty_rows(&Self::default())
+    }
+
+    /// The sum of two tables. It counts the distinct values that this table counts.
+    pub(super) fn plus_without_empty_rows(&self, other: &Self) -> Self {
+        let column = self.distinct.as_ref().map(|of| of.column);
+        let mut sum = Self::default().counting(column);
+        for (key, totals) in self.rows() {
+            let totals = totals.plus(other.get(key));
+            if totals != Totals::default() {
+                sum.add(key, totals);
+            }
+        }
+        for (key, totals) in other.rows() {
+            if self.get(key) == Totals::default() {
+                sum.add(key, totals);
+            }
+        }
+        sum
+    }
+
     /// Whether most rows are empty, as in a window that has rolled on for long.
     pub(super) fn is_sparse(&self) -> bool {
         i64::from(self.len()) > 2 * self.live + 16

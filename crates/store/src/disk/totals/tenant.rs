@@ -10,7 +10,8 @@ use std::sync::Arc;
 
 use super::accounts::{Accounts, Charge};
 use super::policy::{self, Budget, ENTRIES_MAX, History, RIVALS_MIN, Rank};
-use super::running_total::{RunningTotal, Scanned};
+use super::running_total::{Rewrite, RunningTotal, Scanned};
+use super::table::Table;
 use super::{Request, TableSnapshot};
 use crate::disk::chunk::record::StagedChange;
 use headcount_model::TenantName;
@@ -166,6 +167,30 @@ impl Tenant<'_> {
             self.settle();
         }
         has_grown
+    }
+
+    /// Begins to rewrite the tables that may have keys of cancelled lines.
+    pub(super) fn begin_rewrites(&mut self) -> Vec<Rewrite> {
+        let mut rewrites = Vec::new();
+        for entry in self.entries.iter_mut() {
+            rewrites.extend(entry.total.begin_rewrite());
+            entry.recharge(self.accounts);
+        }
+        self.settle();
+        rewrites
+    }
+
+    /// Installs a rewritten table. If the table was replaced meanwhile, removes its entry instead.
+    pub(super) fn end_rewrite(&mut self, rewrite: &Rewrite, new: &Arc<Table>) {
+        let mut totals = self.entries.iter().map(|entry| &entry.total);
+        if let Some(at) = totals.position(|total| total.is_rewritten_by(rewrite)) {
+            if self.entries[at].total.end_rewrite(rewrite, new) {
+                self.entries[at].recharge(self.accounts);
+            } else {
+                self.remove(at);
+            }
+        }
+        self.settle();
     }
 
     /// Evicts the entry that has this rank.

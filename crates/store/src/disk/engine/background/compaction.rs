@@ -294,10 +294,6 @@ impl<'m> Merge<'m> {
             Some(reopened) => show_reopened(shared, reopened, self.marks, replace),
             None => shared.change_version(replace),
         }
-        if self.reopened.is_some() {
-            // Empty rows still have the texts that the purge has removed.
-            drop(shared.totals.clear());
-        }
         drop(manifest);
         inputs.iter().for_each(|run| run.retire());
         shared.obsolete.lock().extend(inputs.iter().cloned());

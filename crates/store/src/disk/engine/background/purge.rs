@@ -130,6 +130,8 @@ fn merge_readings(shared: &Shared, due: ReadingsPurge) -> Result<(), StoreError>
         drop(runs);
         compaction::remove_unused(shared);
     }
+    // The running totals still have the texts that the runs have lost.
+    shared.totals.purge(horizon);
     let purge = &mut shared.state().purge;
     if purge.readings == due {
         purge.readings = ReadingsPurge::Merged;

@@ -60,9 +60,6 @@ impl DiskStore {
             memtable.keys.insert_absent(self.staged_keys.as_slice());
             memtable.tenants.apply(&self.staged);
             memtable.derive(self.staged_keys.as_slice(), &older);
-            if self.staged.horizon() > committed.horizon() {
-                drop(self.shared.totals.clear());
-            }
             (self.shared.totals).commit(self.staged_readings.changes(), erased);
             self.staged_readings.apply_to(&mut memtable.meters);
             for (key, part) in self.continued.drain(..) {

@@ -4,6 +4,7 @@
 //! nothing of the ingest is part of the store; from then on all of it is. An ingest that finds no
 //! space ends, and its files are removed.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -18,7 +19,13 @@ use crate::disk::run::{Run, kinds};
 use crate::disk::sorter::Sorter;
 use crate::state::checkpoint::Image;
 use crate::{CommittedState, Key, StoreError};
-use headcount_model::{GroupKind, GroupName, ItemHash, Position};
+use headcount_model::{GroupKind, GroupName, ItemHash, Position, TenantName};
+
+/// The tenants whose readings an ingest may change, and whose running totals it therefore drops.
+enum Changed {
+    All,
+    Only(BTreeSet<TenantName>),
+}
 
 impl DiskStore {
     /// Starts an ingest, and ends any other.
@@ -95,7 +102,7 @@ impl DiskStore {
         complete: bool,
     ) -> Result<(), StoreError> {
         let mut ingest = self.ingest.take().ok_or(StoreError::NoIngest)?;
-        let done = self.merge_ingest(&mut ingest, position, complete);
+        let done = self.merge_ingest(&mut ingest, &Changed::All, position, complete);
         ingest.forget(&self.shared);
         done
     }
@@ -110,6 +117,8 @@ impl DiskStore {
         }
         let mut ingest = IngestKeys::default();
         let pushed = self.push_staged(&mut ingest);
+        let posted = (self.staged.readings().iter()).map(|(group, _)| group.tenant().into());
+        let changed = Changed::Only(posted.chain(self.staged.erased().iter().cloned()).collect());
         let (position, complete) = (
             std::mem::take(&mut self.staged_position),
             self.staged.complete(),
@@ -120,7 +129,7 @@ impl DiskStore {
             if complete == Some(false) {
                 self.staged.set_complete(false);
             }
-            self.merge_ingest(&mut ingest, &position, complete == Some(true))
+            self.merge_ingest(&mut ingest, &changed, &position, complete == Some(true))
         });
         ingest.remove_files(&self.shared);
         done.inspect_err(|error| {
@@ -146,6 +155,7 @@ impl DiskStore {
     fn merge_ingest(
         &mut self,
         ingest: &mut IngestKeys,
+        changed: &Changed,
         position: &Position,
         complete: bool,
     ) -> Result<(), StoreError> {
@@ -173,7 +183,7 @@ impl DiskStore {
             }
             committed.has_extended &= committed.reading_ids() > 0;
             committed.end_ingest(position, complete)?;
-            self.install_ingested(run, of_checkpoint, committed)
+            self.install_ingested(run, changed, of_checkpoint, committed)
         })?;
         // Runs may be due for compaction now.
         shared.wake();
@@ -257,6 +267,7 @@ impl DiskStore {
     fn install_ingested(
         &self,
         run: Option<Arc<Run>>,
+        changed: &Changed,
         number: u64,
         mut committed: CommittedState,
     ) -> Result<(), StoreError> {
@@ -288,7 +299,13 @@ impl DiskStore {
         self.check_dir()?;
         let replaced = {
             let mut shown = shared.committed.write();
-            let totals = shared.totals.clear();
+            let totals = match changed {
+                Changed::All => Some(shared.totals.clear()),
+                Changed::Only(tenants) => {
+                    shared.totals.remove(tenants);
+                    None
+                }
+            };
             shared.change_version(|next| {
                 next.runs.extend(run);
                 next.generation += 1;
@@ -299,6 +316,7 @@ impl DiskStore {
         };
         drop(manifest);
         drop(replaced);
+        shared.totals.evict();
         shared.checkpoint_bytes.store(bytes, Ordering::Relaxed);
         Ok(())
     }

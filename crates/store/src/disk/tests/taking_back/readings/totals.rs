@@ -268,6 +268,76 @@ fn a_seeding_finishes_although_its_caller_has_left() {
     assert!(store.shared.totals.permit().try_acquire());
 }
 
+/// The keys of all rows of a limit's table, also of the empty ones.
+fn keys_in_memory(store: &DiskStore, scope: &Scope) -> Vec<String> {
+    let requests = [(0, Request::of_scope(scope))];
+    let totals = &store.shared.totals;
+    let found = totals.snapshots(&tenant(1), Horizon::NONE, requests, Seeding::AfterScan);
+    let tables = found
+        .iter()
+        .map(|it| [it.table.as_deref(), it.recent.as_deref()]);
+    let rows = (tables.flatten().flatten()).flat_map(|all| (0..all.len()).map(|at| all.row(at)));
+    rows.map(|(key, _)| key.to_owned()).collect()
+}
+
+#[test]
+fn an_expiry_and_its_purge_keep_the_tables_from_the_horizon_on() {
+    let (mut store, mut known) = store_of(16 << 20);
+    let (cut, kept) = (
+        sum([0, 2 * HOUR_MS], "d=70"),
+        all_kinds([HOUR_MS, u64::MAX]),
+    );
+    known.commit(&mut store, &users(1, 0..200));
+    known.spend(&store, 1, &[&cut[..], &kept].concat());
+    known.expire(&mut store, HOUR_MS / 2);
+    known.commit(&mut store, &users(1, 200..210));
+    assert!(known.is_warm(&store, 1, &kept));
+    store.purge_readings().expect("begun");
+    store.rest();
+    assert_eq!(keys_in_memory(&store, &cut[0]), [""; 0]);
+    assert!(known.is_warm(&store, 1, &kept));
+}
+
+#[test]
+fn a_table_that_an_expiry_has_cut_is_not_moved_to_the_horizon() {
+    let (mut store, mut known) = store_of(16 << 20);
+    known.commit(&mut store, &users(1, 0..200));
+    known.spend(&store, 1, &sum(ALWAYS, "d=99"));
+    known.expire(&mut store, HOUR_MS);
+    known.commit(&mut store, &[(1, 0..9, None)]);
+    let rest = sum([HOUR_MS, u64::MAX], "d=99");
+    assert_eq!(known.spend(&store, 1, &rest), 0);
+    assert_eq!(keys_in_memory(&store, &rest[0]).len(), 140);
+}
+
+#[test]
+fn a_purge_removes_the_users_of_voided_readings_from_a_table_in_use() {
+    for is_being_read in [false, true] {
+        let ((mut store, mut known), limit) = (store_of(16 << 20), sum(ALWAYS, "d=2"));
+        known.commit(&mut store, &users(1, 0..3));
+        known.spend(&store, 1, &limit);
+        let _read = is_being_read.then(|| Paused::new(&store, &limit));
+        known.commit(
+            &mut store,
+            &[vec![(1, 1..2, None)], users(1, 3..4)].concat(),
+        );
+        store.purge_readings().expect("begun");
+        store.rest();
+        assert_eq!(keys_in_memory(&store, &limit[0]), ["0", "2", "3"]);
+        assert!(known.is_warm(&store, 1, &sum(ALWAYS, "d=1,2,3")));
+    }
+}
+
+#[test]
+fn an_oversized_commit_drops_only_the_tables_of_its_tenants() {
+    let ((mut store, mut known), limit) = (store_of(512 << 10), sum(ALWAYS, "d=7"));
+    known.commit(&mut store, &[users(1, 0..9), users(2, 0..900)].concat());
+    assert_eq!([1, 2].map(|at| known.spend(&store, at, &limit)), [0, 0]);
+    known.commit(&mut store, &[(2, 0..900, None)]);
+    assert!(known.is_warm(&store, 1, &limit) && !known.is_warm(&store, 2, &limit));
+    assert_eq!(known.spend(&store, 2, &limit), 0);
+}
+
 /// All users together would exceed the tenant's share.
 #[test]
 fn a_window_that_rolls_for_days_scans_only_its_edge() {
@@ -338,10 +408,11 @@ fn slow_reads_keep_at_most_one_former_copy_of_a_table() {
         known.commit(&mut store, &users(1, 9 * round..9 * round + 9));
         known.spend(&store, 1, &sum(ALWAYS, &format!("d={}", 9 * round)));
         let requests = [(0, Request::of_scope(&limit[0]))];
-        let mut snapshots = store
-            .shared
-            .totals
-            .snapshots(&tenant(1), requests, Seeding::AtOnce);
+        let mut snapshots =
+            store
+                .shared
+                .totals
+                .snapshots(&tenant(1), Horizon::NONE, requests, Seeding::AtOnce);
         snapshots
             .pop()
             .and_then(|snapshot| snapshot.table)
