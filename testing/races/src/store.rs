@@ -156,7 +156,7 @@ fn read_totals(reader: &DiskReader) -> u64 {
     count
 }
 
-/// Running totals count each line once while they are seeded and moved beside commits and flushes.
+/// Running totals count each line once while reads seed and move them, and a purge rewrites them.
 pub fn totals_beside_a_writer() {
     const READINGS: u64 = 11;
     let ((mut store, background), [tenant, _]) = (open(&SimDisk::default()), tenants());
@@ -172,6 +172,9 @@ pub fn totals_beside_a_writer() {
             added.expect("inserted");
         }
         store.commit().expect("committed");
+        if number == READINGS / 2 {
+            store.purge_readings().expect("begun");
+        }
     }
     for reader in readers {
         reader.join().expect("a reader ends");

@@ -274,8 +274,12 @@ impl Begun {
         gives_up: GivesUp<'_>,
     ) -> Result<Option<MeterAnswer>, StoreError> {
         let permit = self.cache.as_ref().map(|cache| cache.permit());
-        let must_finish =
-            || self.fills_a_table() && permit.as_ref().is_some_and(SeedingPermit::try_acquire);
+        let must_finish = || {
+            self.fills_a_table()
+                && permit
+                    .as_ref()
+                    .is_some_and(SeedingPermit::may_outlast_caller)
+        };
         let gives_up = |rows| gives_up(rows) && !must_finish();
         let found = self.read(runs, &Work::new(&gives_up), permit.as_ref());
         self.cache.iter().for_each(|cache| cache.evict());

@@ -55,7 +55,10 @@ impl CommitView<'_> {
     ) -> Result<(), Stop> {
         let periods = snapshot.requests.iter().map(|request| period_of(*request));
         let mut parts = match self.scan(tenant, snapshot, periods) {
-            Err(Stop::Overflow) => return Ok(()),
+            Err(Stop::Overflow) => {
+                self.permit.inspect(|permit| permit.note_overflow());
+                return Ok(());
+            }
             parts => parts?,
         };
         let (subject, mut covered, mut seed) = (&*snapshot.subject, snapshot.covered.clone(), None);

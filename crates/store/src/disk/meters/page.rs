@@ -100,12 +100,17 @@ fn read_claimed(
         let (cells, fit) = if let Some(found) = found {
             found
         } else {
-            let mut cells = aggregate::read(scanner, tenant, after, groups_max)?;
-            let fit = distinct::collect(scanner, tenant, &mut cells, members_max)?;
-            if let Some(cached) = cached.filter(|_| fit == Fit::All && !is_small) {
+            let scanned =
+                aggregate::read(scanner, tenant, after, groups_max).and_then(|mut cells| {
+                    let fit = distinct::collect(scanner, tenant, &mut cells, members_max)?;
+                    Ok((cells, fit))
+                });
+            // A scan that outlasts its caller counts too, or it would never lead to a table.
+            let counts = matches!(scanned, Ok((_, Fit::All)) | Err(Stop::GaveUp)) && !is_small;
+            if let Some(cached) = cached.filter(|_| counts) {
                 cached.commit.cache.note_scan(tenant, &cached.request);
             }
-            (cells, fit)
+            scanned?
         };
         let mut progress = progress.lock();
         progress.groups += cells.groups.len();

@@ -61,8 +61,10 @@ impl Accounts {
 
     /// The entry that is evicted next; `None` while the cache has room.
     pub(super) fn victim(&self) -> Option<(&Rank, &TenantName)> {
-        let is_full = self.bytes > self.budget.eviction_bytes();
-        is_full.then(|| self.order.first_key_value())?
+        if self.bytes <= self.budget.eviction_bytes() {
+            return None;
+        }
+        self.order.first_key_value()
     }
 
     pub(super) fn add(&mut self, tenant: TenantName, charge: Charge) {

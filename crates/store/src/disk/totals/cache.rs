@@ -2,7 +2,7 @@
 //! the permit for a large seeding.
 //!
 //! Invariant: snapshots are taken and commits are added under the lock of the committed state.
-//! Whoever has released that lock calls [`TotalsCache::evict`], which frees memory under no lock.
+//! Whoever has released that lock calls [`TotalsCache::evict`], to free evicted tables.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

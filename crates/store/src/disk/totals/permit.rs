@@ -12,6 +12,7 @@ pub(crate) struct SeedingPermit<'c> {
     /// Whether any read of the store holds the permit.
     is_taken: &'c AtomicBool,
     is_held: AtomicBool,
+    has_overflowed: AtomicBool,
     /// A page of many tenants scans on several threads.
     scan: Mutex<()>,
 }
@@ -21,6 +22,7 @@ impl<'c> SeedingPermit<'c> {
         Self {
             is_taken,
             is_held: AtomicBool::new(false),
+            has_overflowed: AtomicBool::new(false),
             scan: Mutex::new(()),
         }
     }
@@ -39,7 +41,20 @@ impl<'c> SeedingPermit<'c> {
 
     /// Lets one scan collect up to a tenant's share of the cache.
     pub(crate) fn try_reserve(&self) -> Option<MutexGuard<'_, ()>> {
-        self.try_acquire().then(|| self.scan.try_lock())?
+        if !self.try_acquire() {
+            return None;
+        }
+        self.scan.try_lock()
+    }
+
+    /// Notes that a scan has found no memory. The plain scan that follows fills no table.
+    pub(crate) fn note_overflow(&self) {
+        self.has_overflowed.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the read may go on although its caller has left.
+    pub(crate) fn may_outlast_caller(&self) -> bool {
+        !self.has_overflowed.load(Ordering::Relaxed) && self.try_acquire()
     }
 }
 

@@ -48,7 +48,6 @@ pub(crate) struct Scanned {
 
 /// The rows of a running total, which a purge rewrites outside the cache's lock.
 pub(super) struct Rewrite {
-    subject: Arc<Subject>,
     table: Arc<Table>,
     recent: Box<Table>,
 }
@@ -188,7 +187,7 @@ impl RunningTotal {
             }
             Arc::make_mut(table).add_all(&rows, 1);
         }
-        if self.recent.is_none() && table.is_sparse() {
+        if self.recent.is_none() && may_copy && table.is_sparse() {
             *table = Arc::new(table.without_empty_rows());
         }
     }
@@ -204,29 +203,28 @@ impl RunningTotal {
     pub(super) fn begin_rewrite(&mut self) -> Option<Rewrite> {
         self.moving = None;
         let table = self.table.as_ref()?;
-        (table.has_empty_rows() || self.recent.is_some()).then(|| Rewrite {
-            subject: Arc::clone(&self.subject),
+        if !table.has_empty_rows() && self.recent.is_none() {
+            return None;
+        }
+        // No read copies the table until the rewrite has ended.
+        self.former = Arc::downgrade(table);
+        Some(Rewrite {
             table: Arc::clone(table),
             recent: self.recent.clone().unwrap_or_default(),
         })
     }
 
     pub(super) fn is_rewritten_by(&self, rewrite: &Rewrite) -> bool {
-        Arc::ptr_eq(&self.subject, &rewrite.subject)
+        (self.table.as_ref()).is_some_and(|table| Arc::ptr_eq(table, &rewrite.table))
     }
 
-    /// Installs the [new table](Rewrite::run). Returns `false` if a read has replaced the old one.
-    pub(super) fn end_rewrite(&mut self, rewrite: &Rewrite, new: &Arc<Table>) -> bool {
-        let is_old = |table: &&mut Arc<Table>| Arc::ptr_eq(table, &rewrite.table);
-        let Some(table) = self.table.as_mut().filter(is_old) else {
-            return false;
-        };
-        *table = Arc::clone(new);
+    /// Replaces the [old table](Self::is_rewritten_by) by the [new one](Rewrite::run).
+    pub(super) fn end_rewrite(&mut self, rewrite: &Rewrite, new: &Arc<Table>) {
+        self.table = Some(Arc::clone(new));
         let mut recent = self.recent.take().unwrap_or_default();
         recent.add_all(&rewrite.recent, -1);
         let recent = recent.without_empty_rows();
         self.recent = (recent.len() > 0).then(|| Box::new(recent));
-        true
     }
 
     /// Adds a committed line.

@@ -107,7 +107,7 @@ impl Tenant<'_> {
             }
             entry.recharge(self.accounts);
         }
-        self.settle();
+        self.restore_invariant();
         found
     }
 
@@ -121,7 +121,7 @@ impl Tenant<'_> {
             // The entry follows a rolling window.
             total.period = request.period.clone();
         }
-        self.settle();
+        self.restore_invariant();
     }
 
     /// Completes the move of a snapshot. Takes `scanned`, unless the entry was evicted meanwhile.
@@ -132,7 +132,7 @@ impl Tenant<'_> {
             self.entries[at].total.arrive(scanned);
             self.entries[at].recharge(self.accounts);
         }
-        self.settle();
+        self.restore_invariant();
     }
 
     /// Ends the move of a snapshot whose scan has exceeded the tenant's share.
@@ -141,7 +141,7 @@ impl Tenant<'_> {
             self.evict_table(at);
             self.entries[at].history.note_oversized();
         }
-        self.settle();
+        self.restore_invariant();
     }
 
     /// Adds the lines of some changes, and returns whether a table has grown.
@@ -164,7 +164,7 @@ impl Tenant<'_> {
         }
         let has_grown = self.accounts.bytes() > bytes_before;
         if has_grown {
-            self.settle();
+            self.restore_invariant();
         }
         has_grown
     }
@@ -176,21 +176,18 @@ impl Tenant<'_> {
             rewrites.extend(entry.total.begin_rewrite());
             entry.recharge(self.accounts);
         }
-        self.settle();
+        self.restore_invariant();
         rewrites
     }
 
-    /// Installs a rewritten table. If the table was replaced meanwhile, removes its entry instead.
+    /// Installs a rewritten table. Does nothing if the old table was evicted meanwhile.
     pub(super) fn end_rewrite(&mut self, rewrite: &Rewrite, new: &Arc<Table>) {
-        let mut totals = self.entries.iter().map(|entry| &entry.total);
-        if let Some(at) = totals.position(|total| total.is_rewritten_by(rewrite)) {
-            if self.entries[at].total.end_rewrite(rewrite, new) {
-                self.entries[at].recharge(self.accounts);
-            } else {
-                self.remove(at);
-            }
+        let mut entries = self.entries.iter_mut();
+        if let Some(entry) = entries.find(|entry| entry.total.is_rewritten_by(rewrite)) {
+            entry.total.end_rewrite(rewrite, new);
+            entry.recharge(self.accounts);
         }
-        self.settle();
+        self.restore_invariant();
     }
 
     /// Evicts the entry that has this rank.
@@ -199,7 +196,7 @@ impl Tenant<'_> {
         #[expect(clippy::expect_used, reason = "an assertion on the accounts")]
         let at = (ranks.position(|other| other == rank)).expect("each rank must have its entry");
         self.evict(at);
-        self.settle();
+        self.restore_invariant();
     }
 
     /// Removes the entries that are not to be kept.
@@ -269,8 +266,8 @@ impl Tenant<'_> {
         is_overlapping
     }
 
-    /// Restores the invariant.
-    fn settle(&mut self) {
+    /// Enforces the tenant's share, and sorts the entries.
+    fn restore_invariant(&mut self) {
         let share_bytes = self.accounts.budget.share_bytes;
         while self.bytes() > share_bytes {
             // Evicting others would not make room for a table that exceeds the share alone.

@@ -142,10 +142,11 @@ struct Paused(Begun, Vec<Arc<Run>>);
 
 impl Paused {
     fn new(store: &DiskStore, scopes: &[Scope]) -> Self {
-        let (mut pending, version) = (
-            begin(store, question(tenant(1), scopes)),
-            store.shared.version(),
-        );
+        Self::of(store, question(tenant(1), scopes))
+    }
+
+    fn of(store: &DiskStore, question: MeterQuestion) -> Self {
+        let (mut pending, version) = (begin(store, question), store.shared.version());
         (version.memtables()).for_each(|memtable| pending.add(&memtable.read().meters));
         Self(pending, version.runs.clone())
     }
@@ -266,6 +267,25 @@ fn a_seeding_finishes_although_its_caller_has_left() {
     drop(pending.finish().expect("read"));
     assert!(known.is_warm(&store, 1, &scopes));
     assert!(store.shared.totals.permit().try_acquire());
+}
+
+#[test]
+fn scans_whose_callers_leave_lead_to_a_table() {
+    let ((mut store, mut known), limit) = (store_of(16 << 20), sum(ALWAYS, "d=7"));
+    known.commit(&mut store, &users(1, 0..3_000));
+    let finishes =
+        || Paused::of(&store, page_of(1, &limit[0]).into()).finishes_without_its_caller();
+    assert_eq!([finishes(), finishes()], [false, true]);
+    assert!(known.is_warm(&store, 1, &limit));
+}
+
+#[test]
+fn a_scan_in_place_of_an_oversized_table_ends_with_its_caller() {
+    let ((mut store, mut known), limit) = (store_of(512 << 10), sum(ALWAYS, "d=7"));
+    (0..9).for_each(|at| known.commit(&mut store, &users(1, 500 * at..500 * at + 500)));
+    let finishes =
+        || Paused::of(&store, page_of(1, &limit[0]).into()).finishes_without_its_caller();
+    assert_eq!([finishes(), finishes()], [false, false]);
 }
 
 /// The keys of all rows of a limit's table, also of the empty ones.
