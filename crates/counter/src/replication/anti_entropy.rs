@@ -34,6 +34,10 @@ use headcount_telemetry::GaugeShare;
 /// fetches a snapshot anyway, and needs a second snapshot to become complete.
 const REACHED_PATIENCE: Duration = Duration::from_secs(15);
 
+/// How long after a loss a counter waits for a complete peer to apply its barrier. After that, the
+/// counter fetches a snapshot anyway, and needs a second snapshot to become complete.
+const BARRIER_PATIENCE: Duration = Duration::from_secs(30);
+
 /// How long to keep a barrier that a complete counter has not applied yet. A counter that always
 /// lags by a few seconds misses the current round's barrier, but applies an earlier round's. After
 /// a restart or a purge of its queue, it never applies the barrier.
@@ -221,6 +225,19 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
         }
         self.tell_waiting("waits for a barrier to pass through its queue");
         let barriers = self.barriers.pass().await?;
+        self.fetch_missing(&noticed, barriers, losses, reached)
+            .await
+    }
+
+    /// The rest of a round, once its barriers have passed. `losses` were reported before they were
+    /// sent. Returns whether this counter is complete.
+    async fn fetch_missing(
+        &mut self,
+        noticed: &Requirement,
+        barriers: Vec<BatchId>,
+        losses: u64,
+        reached: bool,
+    ) -> Result<bool, RoundError> {
         let mut tried = Vec::new();
         loop {
             let own = self.own.holding(noticed.clone()).await?;
@@ -230,31 +247,41 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
                 return Ok(true);
             }
             let views = self.ask_peers_behind(&barriers).await;
-            match next(&own, &noticed, &views, &tried, reached) {
-                CatchUpAction::Done {
-                    unfillable,
-                    complete,
-                } => {
-                    if !complete && has_complete(&views) {
-                        self.tell("waits until a complete counter has applied all batches");
-                        let passed = reached.then(|| (barriers, Instant::now(), losses));
-                        self.kept = self.kept.take().or(passed);
-                    } else {
-                        self.report(complete, &unfillable);
-                    }
-                    return Ok(complete && unfillable.is_empty());
-                }
+            if self.own.losses() != losses {
+                // No snapshot of this round could make the counter complete. An empty store reports
+                // its loss only once it consumes, which a slow broker delays into the first round.
+                tracing::info!("catch-up begins again: the log has reported a possible loss");
+                return Ok(false);
+            }
+            let awaits_peer = !own.complete && has_complete(&views);
+            let is_patient = awaits_peer && reached && self.lost.1.elapsed() < BARRIER_PATIENCE;
+            match next(&own, noticed, &views, &tried, reached) {
                 CatchUpAction::Fetch {
                     peer,
                     holding,
                     completes,
-                } => {
+                } if completes || !is_patient => {
                     if own.complete {
                         log_missed(&missing);
                     }
-                    tried.push(peer.clone());
+                    let why = why_fetched(&own, completes, reached);
                     let completes = completes.then_some(losses);
-                    self.fetch_if_possible(&peer, &holding, completes).await?;
+                    self.fetch_if_possible(&peer, why, &holding, completes)
+                        .await?;
+                    tried.push(peer);
+                }
+                CatchUpAction::Done {
+                    unfillable,
+                    complete,
+                } if !awaits_peer => {
+                    self.report(complete, &unfillable);
+                    return Ok(complete && unfillable.is_empty());
+                }
+                CatchUpAction::Fetch { .. } | CatchUpAction::Done { .. } => {
+                    self.tell("waits until a complete counter has applied all batches");
+                    let passed = reached.then(|| (barriers, Instant::now(), losses));
+                    self.kept = self.kept.take().or(passed);
+                    return Ok(false);
                 }
             }
         }
@@ -382,6 +409,19 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
     }
 }
 
+/// Why a snapshot is fetched, and why it is not the last one, for the log.
+fn why_fetched(own: &Holding, completes: bool, reached: bool) -> &'static str {
+    if own.complete {
+        "batches are missing"
+    } else if completes {
+        "this counter is not complete"
+    } else if reached {
+        "no complete counter has applied this counter's barrier, so another snapshot will follow"
+    } else {
+        "new batches may not reach this counter's queue, so another snapshot will follow"
+    }
+}
+
 fn log_missed(missing: &Requirement) {
     tracing::warn!(
         batches = missing.count(),
@@ -444,7 +484,12 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
             let forks = self.forks.entry(peer.name().to_owned()).or_default();
             let is_due = forks.note(status.forks);
             let holding = Requirement::default();
-            if is_due && self.fetch_if_possible(peer.name(), &holding, None).await? {
+            let why = "the peer has two batches with one sequence";
+            if is_due
+                && self
+                    .fetch_if_possible(peer.name(), why, &holding, None)
+                    .await?
+            {
                 let forks = self.forks.entry(peer.name().to_owned()).or_default();
                 forks.fetched = status.forks;
             }
@@ -456,9 +501,11 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
     pub(crate) async fn fetch_if_possible(
         &self,
         peer: &str,
+        why: &str,
         holding: &Requirement,
         completes: Option<u64>,
     ) -> Result<bool, RoundError> {
+        tracing::info!(peer, why, "fetching snapshot");
         let Err(error) = self.fetch(peer, holding, completes).await else {
             return Ok(true);
         };
@@ -487,7 +534,6 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
         let mut peers = (self.cluster.peers)().into_iter();
         let peer = peers.find(|peer| peer.name() == name);
         let peer = peer.ok_or_else(|| fault("the peer is no longer reachable".into()))?;
-        tracing::info!(peer = name, "fetching snapshot");
         self.tell(format!("receives a snapshot of {name}"));
         let started = Instant::now();
         let mut stream = peer

@@ -200,3 +200,39 @@ async fn a_counter_becomes_complete_though_the_others_are_behind() {
     *world.log.0[0].slow.lock() = 4 * OPTIONS.ask_timeout;
     world.wait(1, 0).await;
 }
+
+/// The peer's answer lacks the barrier, so an early snapshot would not be the last.
+#[tokio::test]
+async fn a_counter_whose_peer_is_behind_copies_once() {
+    let world = World::new(&[true, true]);
+    world.post(1, 1).await;
+    world.wait(1, 1).await;
+    world.log.0[1].hold(true);
+    world.log.0[1].push(Delivered::PossibleLoss { why: "test".into() });
+    *world.log.0[0].slow.lock() = 4 * OPTIONS.ask_timeout;
+    deliver(&world, 0, 1, 2);
+    world.wait(0, 2).await;
+    world.log.0[1].hold(false);
+    world.wait(1, 2).await;
+    let status = world.counters[1].status().await.expect("runs");
+    assert_eq!(status.snapshots, 1);
+}
+
+/// The first round has begun when the log reports that the store is empty.
+#[tokio::test]
+async fn a_new_counter_with_a_slow_broker_copies_once() {
+    let world = World::new(&[true, true, false]);
+    let queue = &world.log.0[2];
+    queue.hold(true);
+    queue.push(Delivered::PossibleLoss { why: "test".into() });
+    (0..2).for_each(|at| deliver(&world, at, 1, 1));
+    let deadline = Instant::now() + TEST_TIMEOUT;
+    while queue.waiting.lock().len() < 2 {
+        assert!(Instant::now() < deadline, "a barrier is in its queue");
+        tokio::time::sleep(Duration::from_millis(2)).await;
+    }
+    queue.hold(false);
+    world.wait(2, 1).await;
+    let status = world.counters[2].status().await.expect("runs");
+    assert_eq!(status.snapshots, 1);
+}
