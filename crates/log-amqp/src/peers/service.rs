@@ -47,6 +47,12 @@ pub(crate) fn has_complete(nodes: &Nodes) -> bool {
         || present(nodes).any(|node| node.complete && node.services.is_empty())
 }
 
+/// Whether another counter of this partition is complete.
+pub(crate) fn has_complete_peer(own: &CounterName, nodes: &Nodes) -> bool {
+    present(nodes)
+        .any(|node| node.role == Role::Counter && node.name != own.as_str() && node.complete)
+}
+
 /// State shared by the partitions of one node, which do not receive each other's announcements.
 #[derive(Debug, Clone, Default)]
 pub struct AcrossPartitions {

@@ -20,7 +20,7 @@ use crate::identity::generation_queue;
 use crate::options::{HistoryCheck, HistoryVerdict};
 use crate::peers::ServiceClaim;
 use crate::peers::service::{
-    Relation, claims, has_complete, has_heard_cluster, other_backups, relate,
+    Relation, claims, has_complete, has_complete_peer, has_heard_cluster, other_backups, relate,
 };
 use headcount_log::{Delivered, StoreStatus, wire};
 use headcount_model::{
@@ -140,7 +140,8 @@ impl ConsumerSession {
         }
         let heard: Vec<_> = claims(&nodes).cloned().collect();
         let relation = relate(own, taken_at_ms, &heard);
-        if let Some(why) = refusal(own, &relation, may_join) {
+        let instead = instead_of_backup(has_complete_peer(&self.name, &nodes));
+        if let Some(why) = refusal(own, &relation, may_join, instead) {
             return Err(refused(broker, format!("counter {}: {why}", self.name)).await);
         }
         // Evaluate this before `refuse_harm`, which takes so long that the claims in `nodes`
@@ -153,7 +154,7 @@ impl ConsumerSession {
             _ => !is_forced && !has_complete(&nodes),
         };
         if !is_forced {
-            self.refuse_harm(broker).await?;
+            self.refuse_harm(broker, instead).await?;
         }
         if lacks_history {
             require_everywhere(broker).await?;
@@ -173,7 +174,7 @@ impl ConsumerSession {
 
     /// Refuses history that has forked, would change which items or readings count, or would undo a
     /// tenant's reopening.
-    async fn refuse_harm(&self, broker: &mut Broker) -> Result<(), End> {
+    async fn refuse_harm(&self, broker: &mut Broker, instead: &str) -> Result<(), End> {
         let Some(HistoryCheck(check)) = &self.options.history_check else {
             return Ok(());
         };
@@ -186,9 +187,8 @@ impl ConsumerSession {
             .into()),
             HistoryVerdict::Harmful(what) => {
                 let why = format!(
-                    "counter {}: its backup would {what}. Nothing was merged. While a peer is \
-                     complete, an empty data directory is enough. If these changes are right, \
-                     start with --adopt: they can't be undone",
+                    "counter {}: its backup would {what}. Nothing was merged. {instead}. If these \
+                     changes are right, start with --adopt: they can't be undone",
                     self.name
                 );
                 Err(refused(broker, why).await)
@@ -197,9 +197,23 @@ impl ConsumerSession {
     }
 }
 
+/// What an operator can do instead of starting from a refused backup.
+fn instead_of_backup(has_complete_peer: bool) -> &'static str {
+    if has_complete_peer {
+        "If each of its partitions has a complete peer, an empty data directory is enough"
+    } else {
+        "This partition has no complete peer: start one, or restore the cluster's latest backup"
+    }
+}
+
 /// Returns why the history must not be merged. `may_join` permits merging into another service that
 /// was already running when the backup was taken.
-fn refusal(own: &ServiceClaim, relation: &Relation, may_join: bool) -> Option<String> {
+fn refusal(
+    own: &ServiceClaim,
+    relation: &Relation,
+    may_join: bool,
+    instead: &str,
+) -> Option<String> {
     let its = match own.backup_ms {
         Some(_) => format!("is restored from the service {}", own.service),
         None => "is restored from a backup that does not name its service".to_owned(),
@@ -211,8 +225,7 @@ fn refusal(own: &ServiceClaim, relation: &Relation, may_join: bool) -> Option<St
         )),
         Relation::Beside(other) if !may_join => Some(format!(
             "its store {its}, but this cluster is the service {other}. Nothing was merged. If it \
-             is the right backup, start with --adopt: its items then count here for good. While a \
-             peer is complete, an empty data directory is enough"
+             is the right backup, start with --adopt: its items then count here for good. {instead}"
         )),
         _ => None,
     }
