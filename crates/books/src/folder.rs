@@ -4,10 +4,11 @@
 //! is locked. Until then its name begins with a dot.
 
 use std::fs::{self, File, TryLockError};
-use std::io::{self, BufRead, BufReader, BufWriter, ErrorKind, Seek, Write};
+use std::io::{self, BufRead, BufReader, BufWriter, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 use data_encoding::HEXLOWER;
+use headcount_runtime::writeback::SyncingWriter;
 use ring::digest::{Context, SHA256};
 use tempfile::TempDir;
 
@@ -177,16 +178,19 @@ pub(crate) struct Unfinished {
     dir: TempDir,
     /// The destination folder; `None` in a dry run.
     folder: Option<PathBuf>,
-    entries: BufWriter<File>,
+    entries: BufWriter<SyncingWriter>,
     entries_bytes: u64,
-    totals: BufWriter<File>,
-    index: BufWriter<File>,
+    totals: BufWriter<SyncingWriter>,
+    index: BufWriter<SyncingWriter>,
 }
 
-fn create(dir: &Path, name: &str) -> Result<BufWriter<File>, Error> {
+fn create(dir: &Path, name: &str) -> Result<BufWriter<SyncingWriter>, Error> {
     let path = &dir.join(name);
     let file = File::create_new(path).at(path)?;
-    Ok(BufWriter::with_capacity(BUFFER_BYTES, file))
+    Ok(BufWriter::with_capacity(
+        BUFFER_BYTES,
+        SyncingWriter::new(file),
+    ))
 }
 
 impl Unfinished {
@@ -236,13 +240,8 @@ impl Unfinished {
     }
 
     /// Appends a tenant's draft.
-    pub(crate) fn add(&mut self, mut draft: Draft) -> Result<(), Error> {
+    pub(crate) fn add(&mut self, draft: Draft) -> Result<(), Error> {
         let dir = self.dir.path();
-        draft
-            .blocks
-            .rewind()
-            .and_then(|()| draft.totals.rewind())
-            .at(dir)?;
         for mut record in draft.records {
             record.block =
                 record.block.start + self.entries_bytes..record.block.end + self.entries_bytes;
@@ -250,10 +249,15 @@ impl Unfinished {
         }
         // A dry run skips the entries: nothing reads them, and a kill would leave them on disk.
         if self.folder.is_some() {
-            self.entries_bytes +=
-                io::copy(&mut draft.blocks, &mut self.entries).at(&dir.join(ENTRIES))?;
+            self.entries_bytes += draft
+                .blocks
+                .copy_to(&mut self.entries)
+                .at(&dir.join(ENTRIES))?;
         }
-        io::copy(&mut draft.totals, &mut self.totals).at(&dir.join(TOTALS))?;
+        draft
+            .totals
+            .copy_to(&mut self.totals)
+            .at(&dir.join(TOTALS))?;
         Ok(())
     }
 

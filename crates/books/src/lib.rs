@@ -18,6 +18,7 @@ mod format;
 mod schedule;
 mod service;
 mod sort;
+mod spool;
 
 pub use close::{Event, Options, close};
 pub use error::Error;

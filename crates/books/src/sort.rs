@@ -7,11 +7,13 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, Write};
+use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::rc::Rc;
+
+use headcount_runtime::writeback::SyncingWriter;
 
 /// The memory limit of a sort.
 pub(crate) const SORT_BYTES_MAX: usize = 8 << 20;
@@ -30,7 +32,7 @@ pub(crate) struct Sorter<'a> {
     arena: Vec<u8>,
     slots: Vec<Slot>,
     /// The spilled runs, as length-prefixed records.
-    file: Option<File>,
+    file: Option<SyncingWriter>,
     runs: Vec<Range<u64>>,
 }
 
@@ -76,15 +78,17 @@ impl<'a> Sorter<'a> {
         self.sort();
         let file = match &mut self.file {
             Some(file) => file,
-            None => self.file.insert(tempfile::tempfile_in(self.scratch)?),
+            none => none.insert(SyncingWriter::new(tempfile::tempfile_in(self.scratch)?)),
         };
         let mut run = BufWriter::with_capacity(WRITE_BYTES, file);
-        let start = run.stream_position()?;
+        let start = self.runs.last().map_or(0, |last| last.end);
+        let bytes = self.arena.len() + self.slots.len() * size_of::<usize>();
         for (_, bytes) in self.slots.drain(..) {
             run.write_all(&bytes.len().to_ne_bytes())?;
             run.write_all(&self.arena[bytes])?;
         }
-        self.runs.push(start..run.stream_position()?);
+        run.flush()?;
+        self.runs.push(start..start + bytes as u64);
         self.arena.clear();
         Ok(())
     }
@@ -94,7 +98,7 @@ impl<'a> Sorter<'a> {
         if self.file.is_some() {
             self.spill()?;
         }
-        let Some(file) = self.file.take().map(Rc::new) else {
+        let Some(file) = self.file.take().map(|file| Rc::new(file.into_inner())) else {
             self.sort();
             let (arena, slots) = (self.arena, self.slots.into_iter());
             return Ok(Box::new(

@@ -1,5 +1,5 @@
-//! Infrastructure for the tasks of a node: the clock, the timers, and the supervisor of tasks that
-//! a node requires.
+//! Infrastructure for the tasks of a node: the clock, the timers, the supervisor of tasks that a
+//! node requires, and what keeps long work from delaying requests.
 //!
 //! Invariant: nothing here depends on what the tasks do.
 
@@ -8,3 +8,4 @@ pub mod clock;
 pub mod pause;
 pub mod supervisor;
 pub mod timers;
+pub mod writeback;

@@ -3,8 +3,13 @@
 //! Invariant: a closed pipe stops the output, not the process. Control characters are escaped
 //! before they reach a terminal.
 
+use std::fs::File;
 use std::io::{self, ErrorKind, Write};
+use std::os::fd::AsFd;
+use std::sync::LazyLock;
 
+use headcount_runtime::writeback::SyncingWriter;
+use parking_lot::Mutex;
 use serde::Serialize;
 
 use crate::telemetry::terminal::shown_on;
@@ -25,12 +30,24 @@ pub(crate) fn print_screen(text: &str) -> bool {
     write(&format!("{CLEAR}{}", shown_on(&io::stdout(), text)))
 }
 
-fn write(text: &str) -> bool {
+/// Standard output, if it is a regular file. An export there may share the service's disk.
+static OUTPUT_FILE: LazyLock<Option<Mutex<SyncingWriter>>> = LazyLock::new(|| {
+    let file = File::from(io::stdout().as_fd().try_clone_to_owned().ok()?);
+    let is_regular = file.metadata().ok()?.is_file();
+    is_regular.then(|| Mutex::new(SyncingWriter::new(file)))
+});
+
+/// Writes bytes to standard output, without buffering them.
+pub(crate) fn write_output(bytes: &[u8]) -> io::Result<()> {
     let mut output = io::stdout().lock();
-    let written = output
-        .write_all(text.as_bytes())
-        .and_then(|()| output.flush());
-    match written {
+    match &*OUTPUT_FILE {
+        Some(file) => output.flush().and_then(|()| file.lock().write_all(bytes)),
+        None => output.write_all(bytes).and_then(|()| output.flush()),
+    }
+}
+
+fn write(text: &str) -> bool {
+    match write_output(text.as_bytes()) {
         Ok(()) => true,
         Err(error) => {
             if error.kind() != ErrorKind::BrokenPipe {

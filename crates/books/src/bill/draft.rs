@@ -2,11 +2,10 @@
 //!
 //! Invariant: each block of entries has a record for the index, and no block spans two periods.
 
-use std::io::{self, BufWriter, Seek, Write};
+use std::io::{self, Write};
 use std::path::Path;
 
 use headcount_model::ItemHash;
-use tempfile::SpooledTempFile;
 
 use super::accounts::Booked;
 use super::diff::Doubt;
@@ -14,14 +13,12 @@ use super::reservations;
 use super::tally::Tally;
 use crate::format::entries::{BLOCK_BYTES, Header, Line};
 use crate::format::index::Record;
-
-/// Larger drafts spill to disk.
-const MEMORY_BYTES_MAX: usize = 256 << 10;
+use crate::spool::Spool;
 
 pub(crate) struct Draft {
-    pub blocks: SpooledTempFile,
+    pub blocks: Spool,
     /// The totals as NDJSON.
-    pub totals: SpooledTempFile,
+    pub totals: Spool,
     /// The index records. Their byte ranges are relative to `blocks`.
     pub records: Vec<Record>,
     /// The results of [`Tally::uncounted`] for all periods.
@@ -33,8 +30,8 @@ pub(crate) struct Draft {
 impl Draft {
     pub(crate) fn new(scratch: &Path) -> Self {
         Self {
-            blocks: SpooledTempFile::new_in(MEMORY_BYTES_MAX, scratch),
-            totals: SpooledTempFile::new_in(MEMORY_BYTES_MAX, scratch),
+            blocks: Spool::new(scratch),
+            totals: Spool::new(scratch),
             records: Vec::new(),
             uncounted: Vec::new(),
             open_reservations: 0,
@@ -99,10 +96,7 @@ impl PeriodDraft<'_> {
                 period: record.period,
                 has_voids: !record.voided.is_empty(),
             };
-            let (block, start) = (
-                header.block(&self.lines)?,
-                self.draft.blocks.stream_position()?,
-            );
+            let (block, start) = (header.block(&self.lines)?, self.draft.blocks.bytes());
             self.draft.blocks.write_all(&block)?;
             record.block = start..start + block.len() as u64;
             self.lines.clear();
@@ -115,12 +109,11 @@ impl PeriodDraft<'_> {
 
     pub(crate) fn finish(mut self, tally: Tally<'_>, booked: &Booked) -> io::Result<()> {
         self.draft.uncounted.extend(tally.uncounted());
-        let mut totals = BufWriter::new(&mut self.draft.totals);
+        let totals = &mut self.draft.totals;
         for total in tally.finish(booked, &mut self.record) {
-            serde_json::to_writer(&mut totals, &total)?;
+            serde_json::to_writer(&mut *totals, &total)?;
             totals.write_all(b"\n")?;
         }
-        totals.into_inner()?;
         self.end_block()
     }
 }

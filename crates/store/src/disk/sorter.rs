@@ -18,7 +18,7 @@ use super::run::block::number;
 use super::run::merge_iter::hash_of;
 use crate::StoreError;
 use crate::fs::open_dir::{Access, OpenDir};
-use crate::fs::vfs::{DiskFile, Files, TEMPORARY};
+use crate::fs::vfs::{DiskFile, Files, SYNC_BYTES, TEMPORARY};
 use crate::util::hash::random;
 use headcount_model::ItemHash;
 
@@ -179,7 +179,11 @@ impl Sorter {
                 bytes.extend_from_slice(&record.0.to_le_bytes());
                 self.sum = self.sum.wrapping_add(record.0);
             }
-            file.write_at(&bytes, end * RECORD_BYTES as u64)?;
+            let offset = end * RECORD_BYTES as u64;
+            file.write_at(&bytes, offset)?;
+            if (offset + bytes.len() as u64) / SYNC_BYTES > offset / SYNC_BYTES {
+                file.sync()?;
+            }
             end += records.len() as u64;
         }
         self.chunks.push(start..end);

@@ -12,7 +12,7 @@ use crate::util::bytes::{Cursor, Format};
 
 /// Number of bytes between two syncs. Small syncs prevent the sync of a commit from waiting for the
 /// sync of a whole file.
-pub(crate) const SYNC_BYTES: u64 = 2 << 20;
+pub(crate) const SYNC_BYTES: u64 = headcount_runtime::writeback::DIRTY_BYTES_MAX;
 
 /// Suffix of the name of a file that is not complete yet.
 pub(crate) const TEMPORARY: &str = ".tmp";

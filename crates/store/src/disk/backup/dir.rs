@@ -16,14 +16,11 @@ use crate::disk::DiskOptions;
 use crate::disk::run::{Foot, Run};
 use crate::fs::dir_lock::{DirLock, LOCK};
 use crate::fs::open_dir::{Access, OpenDir};
-use crate::fs::vfs::{DiskFile, Files, TEMPORARY};
+use crate::fs::vfs::{DiskFile, Files, SYNC_BYTES, TEMPORARY};
 use crate::state::checkpoint;
 use crate::state::epoch_file::EpochFile;
 use crate::{StoreError, origin};
 use headcount_model::Origin;
-
-/// Bytes that are written between two syncs.
-const SYNC_BYTES: u64 = 8 << 20;
 
 /// Bytes that are compared at once.
 const COMPARED_BYTES: u64 = 256 * 1024;
@@ -401,7 +398,8 @@ impl Sink for FileSink {
             writing.file.write_at(bytes, writing.written)?;
             writing.written += bytes.len() as u64;
             self.received_bytes += bytes.len() as u64;
-            // One sync at the end of a large file could take longer than the sender waits.
+            // One sync at the end of a large file could take longer than the sender waits, and
+            // would delay the commits of a service on the same disk.
             if writing.written - writing.synced >= SYNC_BYTES {
                 writing.file.sync()?;
                 writing.synced = writing.written;
