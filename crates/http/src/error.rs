@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use bytes::Bytes;
 use serde::{Serialize, Serializer};
 use utoipa::ToSchema;
 
+use crate::json::to_json;
 use headcount_calendar::UtcTime;
 use headcount_coordinator::{EraseError, ReadError, WriteError};
 use headcount_model::Horizon;
@@ -447,24 +447,6 @@ pub(crate) fn utc_or_null<S: Serializer>(horizon: &Horizon, to: S) -> Result<S::
         to.serialize_none()
     } else {
         to.collect_str(&UtcTime(horizon.ms()))
-    }
-}
-
-/// Serializes a response. Serialization of the API's types never fails, so the empty fallback is
-/// never sent.
-pub(crate) fn to_json(value: &impl Serialize) -> Bytes {
-    /// Size of the buffer on the stack that a response is written to first. Most responses fit, and
-    /// then need a single allocation of their exact length. Writing to a slice does not check
-    /// whether it must grow.
-    const SHORT_BYTES: usize = 256;
-    let mut text = [0; SHORT_BYTES];
-    let mut room = text.as_mut_slice();
-    match serde_json::to_writer(&mut room, value) {
-        Ok(()) => {
-            let written = SHORT_BYTES - room.len();
-            Bytes::copy_from_slice(&text[..written])
-        }
-        Err(_) => serde_json::to_vec(value).map_or_else(|_| Bytes::new(), Bytes::from),
     }
 }
 

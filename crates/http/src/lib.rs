@@ -38,6 +38,7 @@ mod flagged;
 pub mod fuzzing;
 mod history;
 mod internal;
+mod json;
 mod request;
 mod response;
 mod route_table;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use http_body_util::{Either, Full};
 use serde::Serialize;
 
-use crate::error::to_json;
+use crate::json::to_json;
 
 /// The media type of JSON.
 pub(crate) const JSON: &str = "application/json";

@@ -20,6 +20,7 @@ use headcount_client::{ClientError, NodeUrl, cause};
 use headcount_model::CounterName;
 use headcount_rpc::messages::{BUSY_PROBLEM, COUNTER_HEADER, Message, STORE_PROBLEM};
 use headcount_rpc::{ForwardError, QueryError};
+use headcount_runtime::workers::{SHORT_JSON_BYTES_MAX, off_workers_if};
 
 /// How long a counter may take to answer, in addition to the time that it may wait.
 pub(crate) const ANSWER_GRACE: Duration = Duration::from_secs(2);
@@ -258,7 +259,8 @@ impl Address {
 
 /// Decodes the body of a response.
 pub(crate) fn decode<A: Message>(body: &[u8]) -> Result<A, RequestFailure> {
-    A::decode(body).map_err(|error| {
+    let decoded = off_workers_if(body.len() > SHORT_JSON_BYTES_MAX, || A::decode(body));
+    decoded.map_err(|error| {
         RequestFailure::unreachable(format!("the response can't be decoded: {error}"))
     })
 }

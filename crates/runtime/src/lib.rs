@@ -8,4 +8,5 @@ pub mod clock;
 pub mod pause;
 pub mod supervisor;
 pub mod timers;
+pub mod workers;
 pub mod writeback;

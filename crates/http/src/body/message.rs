@@ -9,6 +9,7 @@ use axum::response::{IntoResponse, Response};
 use super::Bodies;
 use super::memory_budget::Client;
 use crate::error::Problem;
+use crate::json::to_long_json;
 use headcount_auth::{BODY_HEADER, body_hash};
 use headcount_rpc::messages::Message;
 
@@ -43,5 +44,5 @@ pub(crate) async fn receive<M: Message>(
 /// Creates the response with an encoded message.
 pub(crate) fn message(message: &impl Message) -> Response {
     let headers = [(header::CONTENT_TYPE, "application/json")];
-    (headers, message.encode()).into_response()
+    (headers, to_long_json(message)).into_response()
 }

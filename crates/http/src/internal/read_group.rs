@@ -19,8 +19,10 @@ use super::{CounterApp, limit_wait};
 use crate::body::message::{message, receive};
 use crate::connection::caller::Caller;
 use crate::error::Problem;
+use crate::json::{SHORT_ROWS_MAX, is_long};
 use headcount_rpc::messages::{GroupPart, GroupedQuery, Message, Outcome, ReadGroup};
 use headcount_rpc::{Answer, CountsQuery, ListQuery, MeterQuery, QueryError, ReplicaQuery};
+use headcount_runtime::workers::off_workers_if;
 
 /// Maximum total size of the outcomes in one response.
 const OUTCOMES_BYTES_MAX: usize = 4 << 20;
@@ -41,16 +43,31 @@ pub(super) trait Grouped: ReplicaQuery + Message {
 
     /// If even the first query was slow, the others get as much time again, up to this limit.
     const EXTENSION_MAX: Duration = Duration::ZERO;
+
+    /// Whether the value is too large to be encoded on a worker.
+    fn is_long(value: &Self::Value) -> bool;
 }
 
-impl Grouped for CountsQuery {}
+impl Grouped for CountsQuery {
+    fn is_long(counts: &Self::Value) -> bool {
+        counts.len() > SHORT_ROWS_MAX
+    }
+}
 
-impl Grouped for ListQuery {}
+impl Grouped for ListQuery {
+    fn is_long(listing: &Self::Value) -> bool {
+        listing.tenants.len() > SHORT_ROWS_MAX
+    }
+}
 
 impl Grouped for MeterQuery {
     const TICK: Duration = Duration::from_millis(5);
     // A cold tenant is scanned in every partition, and deferring a scan wastes its work.
     const EXTENSION_MAX: Duration = Duration::from_secs(1);
+
+    fn is_long(answer: &Self::Value) -> bool {
+        is_long(&answer.page) || answer.list.entries.len() > SHORT_ROWS_MAX
+    }
 }
 
 pub(super) async fn post_group<Q: Grouped>(
@@ -61,9 +78,13 @@ pub(super) async fn post_group<Q: Grouped>(
 ) -> Result<Response, Problem> {
     let ReadGroup(queries) = receive(&app.bodies, &headers, body).await?;
     let app = &*app;
-    let outcomes = queries
-        .into_iter()
-        .map(|query| async move { GroupPart::new(&Outcome::from(answer::<Q>(app, query).await)) });
+    let outcomes = queries.into_iter().map(|query| async move {
+        let answer = answer::<Q>(app, query).await;
+        let is_long = answer
+            .as_ref()
+            .is_ok_and(|answer| Q::is_long(&answer.value));
+        off_workers_if(is_long, || GroupPart::new(&Outcome::from(answer)))
+    });
     let outcomes = caller.unless_gone(collect::<Q>(outcomes.collect())).await?;
     Ok(message(&ReadGroup(outcomes)))
 }

@@ -17,7 +17,8 @@ use parking_lot::Mutex;
 
 use super::request_metrics::NO_ROUTE;
 use crate::connection::caller::Audited;
-use crate::error::{Problem, to_json};
+use crate::error::Problem;
+use crate::json::to_json;
 use crate::request::headers::{Headers, REQUEST_ID};
 use crate::response::ResponseBody;
 

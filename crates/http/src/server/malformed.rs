@@ -13,7 +13,8 @@ use axum::http::StatusCode;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::connection::caller::Caller;
-use crate::error::{PROBLEM_JSON, Problem, to_json};
+use crate::error::{PROBLEM_JSON, Problem};
+use crate::json::to_json;
 use crate::response::SERVER;
 
 /// Maximum size of a head that the HTTP library generates, in bytes.

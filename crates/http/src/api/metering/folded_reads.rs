@@ -10,11 +10,13 @@ use tokio::time::timeout;
 use super::fold::Fold;
 use super::meter_reads::{MeterReads, stop_waiting_if_late};
 use crate::error::Problem;
+use crate::json::is_long;
 use crate::request::meter_query::TENANTS_MAX;
 use crate::usage_reads::MemoryPermit;
 use headcount_coordinator::{Read, ReadOptions};
 use headcount_model::{METER_GROUPS_MAX, MeterPageQuery, TenantSpan};
 use headcount_rpc::SCAN_TIME_MAX;
+use headcount_runtime::workers::off_workers_if;
 
 /// The result of a fold, with the permit for its memory.
 pub(super) struct Folded<T> {
@@ -66,7 +68,8 @@ impl MeterReads<'_> {
             exact &= held.read.exact;
             missing.extend(held.read.missing);
             next.after = held.read.value.page.end.take();
-            fold.add(held.read.value.page)?;
+            let page = held.read.value.page;
+            off_workers_if(is_long(&page), || fold.add(page))?;
             if next.after.is_none() {
                 break;
             }

@@ -19,6 +19,7 @@ use crate::api::ids::usage::key_name;
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
+use crate::json::is_long;
 use crate::request::grant::Grant;
 use crate::usage_reads::{Lane, MemoryPermit, SHARE_BYTES_MAX};
 use headcount_coordinator::{Consistency, Read, ReadOptions};
@@ -27,6 +28,7 @@ use headcount_model::{
     MeterAnswer, MeterPageQuery, MeterQuestion, PageEnd, TenantName, TenantSpan, VERSION_BYTES_MAX,
 };
 use headcount_rpc::MeterQuery;
+use headcount_runtime::workers::off_workers_if;
 
 /// A read that allocates at most this much needs no memory permit.
 const UNRESERVED_BYTES_MAX: usize = 2 << 20;
@@ -163,7 +165,8 @@ impl MeterReads<'_> {
             held.read.missing.extend(missing);
         }
         if asked.distinct.is_some() {
-            held.read.value.page.count_values();
+            let page = &mut held.read.value.page;
+            off_workers_if(is_long(page), || page.count_values());
         }
         Ok(held)
     }

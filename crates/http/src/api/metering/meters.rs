@@ -20,6 +20,7 @@ use crate::api::openapi_types::{ExpiredPeriod, KeyProblems, ReadProblems, Tenant
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
+use crate::json::{SHORT_ROWS_MAX, is_long, rows_of_tenant};
 use crate::request::grant::Grant;
 use crate::request::known::{self, AllMetersParams, MeterReadParams, ReadParams, RunParams};
 use crate::request::meter_query::{self, Ranked, TENANTS_MAX, page_of};
@@ -31,6 +32,7 @@ use headcount_coordinator::{Read, ReadOptions};
 use headcount_model::{
     Cell, Decimal, MeterPageQuery, MeterQuestion, PageEnd, Partition, TenantCells, TenantSpan,
 };
+use headcount_runtime::workers::off_workers_if;
 
 /// How long an invoice run looks for a tenant that has reached `at_least`, before it answers with
 /// an empty page.
@@ -324,14 +326,17 @@ pub(crate) async fn get_meter(
         let frame = writer.frame(&held.read, page.end.as_ref(), &unknown);
         (page.tenants.get(&tenant), frame)
     };
-    let answer = MeterResponse {
-        tenant: &name,
-        erased: cells.is_none() && app.is_erased(&name).await,
-        measured: writer.measured(cells.map_or(&[], |cells| &cells.buckets)),
-        groups: writer.groups(cells),
-        frame,
-    };
-    app.large_answer(&grant, &answer)
+    let erased = cells.is_none() && app.is_erased(&name).await;
+    off_workers_if(cells.map_or(0, rows_of_tenant) > SHORT_ROWS_MAX, || {
+        let answer = MeterResponse {
+            tenant: &name,
+            erased,
+            measured: writer.measured(cells.map_or(&[], |cells| &cells.buckets)),
+            groups: writer.groups(cells),
+            frame,
+        };
+        app.large_answer(&grant, &answer)
+    })
 }
 
 /// Returns the live totals of all tenants that have a meter, in pages.
@@ -380,8 +385,11 @@ pub(crate) async fn get_meter_run(
             frame: writer.frame(&folded.read, None, &folded.unknown),
         };
         let ranked = &folded.read.value;
-        let json = with_rows(&answer, "tenants", ranked, |json, (name, cells)| {
-            rows.write(json, name, cells, None);
+        let buckets = ranked.len() * asked.period.buckets();
+        let json = off_workers_if(buckets > SHORT_ROWS_MAX, || {
+            with_rows(&answer, "tenants", ranked, |json, (name, cells)| {
+                rows.write(json, name, cells, None);
+            })
         });
         return app.large_json(&grant, json);
     }
@@ -392,9 +400,11 @@ pub(crate) async fn get_meter_run(
         tenants: Vec::new(),
         frame: writer.frame(read, page.end.as_ref(), &unknown),
     };
-    let json = with_rows(&answer, "tenants", &page.tenants, |json, (name, cells)| {
-        let groups = (!asked.by.is_empty()).then_some(&*cells.groups);
-        rows.write(json, name, &cells.buckets, groups);
+    let json = off_workers_if(is_long(page), || {
+        with_rows(&answer, "tenants", &page.tenants, |json, (name, cells)| {
+            let groups = (!asked.by.is_empty()).then_some(&*cells.groups);
+            rows.write(json, name, &cells.buckets, groups);
+        })
     });
     app.large_json(&grant, json)
 }
@@ -506,7 +516,7 @@ pub(crate) async fn get_all_meters(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::error::to_json;
+    use crate::json::to_json;
     use headcount_model::{Aggregate, JsonWriter, Period, Quarter, TenantName};
 
     #[test]

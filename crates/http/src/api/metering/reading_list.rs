@@ -18,6 +18,7 @@ use crate::api::openapi_types::{ExpiredPeriod, KeyProblems, ReadProblems, Tenant
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::{Problem, utc_or_null};
+use crate::json::SHORT_ROWS_MAX;
 use crate::request::grant::Grant;
 use crate::request::known::{self, ListParams};
 use crate::request::meter_query;
@@ -27,6 +28,7 @@ use headcount_calendar::{Resolution, UtcTime};
 use headcount_model::{
     ENTRIES_BYTES_MAX, EntryKey, Horizon, ListOf, Order, Partition, Quarter, TenantName,
 };
+use headcount_runtime::workers::off_workers_if;
 
 /// The default number of entries per page.
 const LIMIT_DEFAULT: usize = 1_000;
@@ -182,14 +184,24 @@ pub(crate) async fn get_readings(
         missing_partitions: read.missing.iter().copied().collect(),
         warnings: Vec::from_iter(warning),
     };
-    let json = with_rows(&answer, "readings", &page.entries, write_entry);
+    let json = off_workers_if(page.entries.len() > SHORT_ROWS_MAX, || {
+        let json = with_rows(
+            &answer,
+            "readings",
+            &held.read.value.list.entries,
+            write_entry,
+        );
+        // Freeing the entries takes long too.
+        drop(held);
+        json
+    });
     app.large_json(&grant, json)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::error::to_json;
+    use crate::json::to_json;
     use headcount_model::{Entry, ItemHash, Version};
 
     #[test]

@@ -7,7 +7,8 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 
 use super::schema::{LimitExceeded, LimitState, Spent};
-use crate::error::{PROBLEM_JSON, Problem, to_json};
+use crate::error::{PROBLEM_JSON, Problem};
+use crate::json::to_json;
 use crate::request::held_tokens::HeldTokens;
 use headcount_coordinator::spend::{Decided, Verdict};
 
