@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 use tracing_subscriber::EnvFilter;
 
 use crate::cli::{
-    self, ClusterCommand, Command, Demo, DemoArgs, DemoError, EXIT_USAGE, ErrorFormat,
+    self, ClusterCommand, Command, Demo, DemoArgs, DemoError, EXIT_USAGE, ErrorFormat, Invocation,
 };
 use crate::config::{CommonArgs, Reload, SecretArgs, ServeArgs, TlsArgs, has_credentials};
 use crate::node::{self, Listening, NodeError};
@@ -35,9 +35,9 @@ const UNOPTIMIZED: &str = "this program is unoptimized and many times slower; fo
 pub fn run(args: ArgsOs) -> ExitCode {
     headcount_allocator::limit_retained_memory();
     forbid_core_dumps();
-    let (format, command) = cli::parse(args);
-    let command = match command {
-        Ok(command) => command,
+    let (format, invocation) = cli::parse_invocation(args);
+    let invocation = match invocation {
+        Ok(invocation) => invocation,
         Err(error) => return failed(error, format, EXIT_USAGE),
     };
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -47,7 +47,7 @@ pub fn run(args: ArgsOs) -> ExitCode {
         Ok(runtime) => {
             let status = runtime.block_on(async {
                 match node::signals::exit_on_signal_if_init() {
-                    Ok(()) => execute(command, format).await,
+                    Ok(()) => execute(invocation, format).await,
                     Err(error) => failed(format!("signals can't be received: {error}"), format, 1),
                 }
             });
@@ -69,8 +69,9 @@ fn forbid_core_dumps() {
     let _ = setrlimit(Resource::Core, limit);
 }
 
-async fn execute(command: Command, format: ErrorFormat) -> ExitCode {
-    match command {
+async fn execute(invocation: Invocation, format: ErrorFormat) -> ExitCode {
+    let retry = invocation.backup_retry;
+    match invocation.command {
         Command::Serve(args) => {
             let greet = start_logs(&args.common);
             ran(serve(*args, Box::new(greet)).await, format)
@@ -121,7 +122,7 @@ async fn execute(command: Command, format: ErrorFormat) -> ExitCode {
         Command::Cluster {
             command: ClusterCommand::Seal(args),
         } => asked(cli::seal_cluster(&args).await, format),
-        Command::Backup(args) => asked(cli::backup(&args).await, format),
+        Command::Backup(args) => asked(cli::backup_retrying(&args, retry).await, format),
         Command::Restore(args) => asked(cli::restore(&args), format),
         Command::Completions(args) => ExitCode::from(u8::from(!cli::completions(&args))),
         Command::Man(args) => done(cli::man(&args), format),

@@ -24,6 +24,7 @@ mod taking_back;
 mod usage;
 
 pub use add::{AddArgs, AddError, add};
+pub(crate) use admin::backup::backup_retrying;
 pub use admin::backup::{backup, restore};
 pub use admin::keys::{KeyCommand, key};
 pub use admin::operator::{
@@ -72,6 +73,21 @@ const HELP: [&str; 4] = ["-h", "--help", "-V", "--version"];
 /// # Errors
 /// A one-line message about an invalid argument or setting.
 pub fn parse(args: impl IntoIterator<Item = OsString>) -> (ErrorFormat, Result<Command, String>) {
+    let (format, parsed) = parse_invocation(args);
+    (format, parsed.map(|invocation| invocation.command))
+}
+
+/// A command, and the flag that its exported arguments lack.
+pub(crate) struct Invocation {
+    pub(crate) command: Command,
+    /// The `--retry-for-s` of `backup`.
+    pub(crate) backup_retry: RetryArgs,
+}
+
+/// Does the same as [`parse`].
+pub(crate) fn parse_invocation(
+    args: impl IntoIterator<Item = OsString>,
+) -> (ErrorFormat, Result<Invocation, String>) {
     let sources = Sources::new(
         with_command(args.into_iter().collect()),
         std::env::vars_os(),
@@ -91,19 +107,29 @@ pub(crate) fn with_command(mut args: Vec<OsString>) -> Vec<OsString> {
     args
 }
 
-fn command_of(sources: &Sources, format: ErrorFormat) -> Result<Command, String> {
+fn command_of(sources: &Sources, format: ErrorFormat) -> Result<Invocation, String> {
     let mut parser = parser::help::laid_out(sources.layer(CommandLine::command()));
     let matches = parser.try_get_matches_from_mut(sources.args());
     if let Ok(matches) = &matches {
         parser::paths::refuse_urls(&parser, matches, sources)?;
     }
+    let backup = matches
+        .iter()
+        .find_map(|all| all.subcommand_matches("backup"));
+    let retry_for_s = backup.and_then(|flags| flags.get_one(RetryArgs::ID).copied());
+    let backup_retry = RetryArgs {
+        retry_for_s: retry_for_s.unwrap_or_default(),
+    };
     let parsed = matches.and_then(|matches| CommandLine::from_arg_matches(&matches));
     match (parsed, sources.fault()) {
         (Err(error), _) if !error.use_stderr() => error.exit(),
         // Report an unusable source first: it can make required settings appear missing.
         (_, Some(fault)) => Err(fault.clone()),
         (Ok(CommandLine { command }), None) => match command.check() {
-            Ok(()) => Ok(command),
+            Ok(()) => Ok(Invocation {
+                command,
+                backup_retry,
+            }),
             Err(invalid) => Err(sources.line(invalid.key, invalid.fault)),
         },
         (Err(error), None) => Err(sources

@@ -18,6 +18,7 @@ mod serve;
 pub(crate) mod signals;
 mod system;
 
+pub(crate) use backup::client::attempt_backup;
 pub use backup::client::{back_up, back_up_all, back_up_to};
 pub(crate) use backup::repair::FoundBackup;
 pub use backup::restore::{restore, restore_for, restore_from};

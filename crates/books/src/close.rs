@@ -70,6 +70,8 @@ pub enum Event<'a> {
     Listed(usize),
     /// A likely mistake that does not stop the run.
     Warning(&'a str),
+    /// A request has failed, and is retried.
+    Waiting(&'a str),
 }
 
 type OnEvent = Arc<dyn Fn(Event<'_>) + Send + Sync>;
@@ -94,6 +96,19 @@ pub async fn close(
     options: &Options,
     on_event: impl Fn(Event<'_>) + Send + Sync + 'static,
 ) -> Result<Closing, Error> {
+    close_within(options, options.retry_for, on_event).await
+}
+
+/// Does the same as [`close`], but retries the first request only for `first_retry_for`. So a wrong
+/// URL can fail quickly, while a closing that has begun outlasts an outage.
+///
+/// # Errors
+/// [`Error`]. Nothing is closed then.
+pub async fn close_within(
+    options: &Options,
+    first_retry_for: Duration,
+    on_event: impl Fn(Event<'_>) + Send + Sync + 'static,
+) -> Result<Closing, Error> {
     let on_event: OnEvent = Arc::new(on_event);
     let (mut closings, mut planned) = plan(options)?;
     let mut _lock = None;
@@ -112,7 +127,9 @@ pub async fn close(
     });
     let mut closings: Vec<_> = verified.buffered(PARALLEL_MAX).try_collect().await?;
     match planned {
-        Plan::New(manifest) => close_new(options, closings, *manifest, &on_event).await,
+        Plan::New(manifest) => {
+            close_new(options, first_retry_for, closings, *manifest, &on_event).await
+        }
         Plan::Repeat(number) => {
             let closing = closings.swap_remove(number);
             let is_ignored = options.request.asks_beyond(&closing.manifest);
@@ -248,13 +265,21 @@ impl Collector<'_> {
 /// Writes a new closing, and starts again if a period expires meanwhile.
 async fn close_new(
     options: &Options,
+    first_retry_for: Duration,
     closings: Vec<Closing>,
     mut manifest: Manifest,
     on_event: &OnEvent,
 ) -> Result<Closing, Error> {
     manifest.previous = closings.last().map(|closing| closing.hash.clone());
-    let service = Arc::new(Service::new(&options.url, &options.key, options.retry_for)?);
-    let (closings, mut horizon) = (Arc::from(closings), service.horizon().await?);
+    let tell = Arc::clone(on_event);
+    let on_wait = Box::new(move |text: &str| tell(Event::Waiting(text)));
+    let service = Arc::new(Service::new(
+        &options.url,
+        &options.key,
+        options.retry_for,
+        on_wait,
+    )?);
+    let (closings, mut horizon) = (Arc::from(closings), service.horizon(first_retry_for).await?);
     let mut restarts = 0;
     loop {
         match attempt(

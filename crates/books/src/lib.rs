@@ -20,7 +20,7 @@ mod service;
 mod sort;
 mod spool;
 
-pub use close::{Event, Options, close};
+pub use close::{Event, Options, close, close_within};
 pub use error::Error;
 pub use folder::Closing;
 pub use format::charge::Charge;

@@ -3,6 +3,7 @@
 //! Invariant: every read is strong, and fails unless its answer is exact.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -28,7 +29,13 @@ pub(crate) struct Service {
     /// For reading page by page; `client` would collect all pages in memory.
     pages: PublicClient,
     retry_for: Duration,
+    on_wait: OnWait,
+    /// Whether a request has failed since the last answer. Concurrent requests report one outage.
+    is_waiting: AtomicBool,
 }
+
+/// Gets the cause of an outage.
+pub(crate) type OnWait = Box<dyn Fn(&str) + Send + Sync>;
 
 /// One measure of one meter between two instants.
 #[derive(Clone, Copy)]
@@ -116,7 +123,12 @@ fn batches<'a>(mut ids: &'a [&'a str]) -> impl Iterator<Item = &'a [&'a str]> {
 }
 
 impl Service {
-    pub(crate) fn new(url: &str, key: &str, retry_for: Duration) -> Result<Self, Error> {
+    pub(crate) fn new(
+        url: &str,
+        key: &str,
+        retry_for: Duration,
+        on_wait: OnWait,
+    ) -> Result<Self, Error> {
         let options = headcount_client::Options {
             key: Some(key.to_owned()),
             retry_for,
@@ -127,13 +139,15 @@ impl Service {
             client: Client::with_options([url], options)?,
             pages: PublicClient::new(url)?.with_key(key)?,
             retry_for,
+            on_wait,
+            is_waiting: AtomicBool::new(false),
         })
     }
 
     /// The instant before which readings have expired. A proxy may block this route; a read of an
     /// expired period then reports the horizon.
-    pub(crate) async fn horizon(&self) -> Result<Option<Timestamp>, Error> {
-        let answer = match self.retried(|| self.pages.horizon()).await {
+    pub(crate) async fn horizon(&self, retry_for: Duration) -> Result<Option<Timestamp>, Error> {
+        let answer = match self.retried_for(retry_for, || self.pages.horizon()).await {
             Err(error) if is_unsupported(&error) || error.is_foreign() => return Ok(None),
             answer => answer?,
         };
@@ -183,14 +197,31 @@ impl Service {
     where
         F: Future<Output = Result<T, ClientError>>,
     {
-        let mut retries = Retries::new(self.retry_for);
+        self.retried_for(self.retry_for, read).await
+    }
+
+    async fn retried_for<T, F>(
+        &self,
+        limit: Duration,
+        read: impl Fn() -> F,
+    ) -> Result<T, ClientError>
+    where
+        F: Future<Output = Result<T, ClientError>>,
+    {
+        let mut retries = Retries::new(limit);
         loop {
-            match read().await {
-                Err(error) if !error.is_older_counter() => {
-                    tokio::time::sleep(retries.after(error)?).await
+            let error = match read().await {
+                Err(error) if !error.is_older_counter() => error,
+                answer => {
+                    self.is_waiting.store(false, Ordering::Relaxed);
+                    return answer;
                 }
-                answer => return answer,
+            };
+            let delay = retries.after(error.clone())?;
+            if !self.is_waiting.swap(true, Ordering::Relaxed) {
+                (self.on_wait)(&format!("{error}; retrying for up to {limit:?}"));
             }
+            tokio::time::sleep(delay).await;
         }
     }
 

@@ -49,6 +49,19 @@ impl From<RequestFailure> for QueryError {
     }
 }
 
+/// Whether an operator's request failed because the node is down or overloaded.
+#[must_use]
+pub fn is_outage(error: &ClientError) -> bool {
+    match error {
+        ClientError::Coordinator(why) => {
+            let is_lasting = why.starts_with("HTTP status 4") || why.contains("secret");
+            !is_lasting || why.starts_with("HTTP status 408") || why.starts_with("HTTP status 429")
+        }
+        ClientError::NoAnswer(why) => *why == QueryError::Busy.to_string(),
+        _ => false,
+    }
+}
+
 /// Converts a failure into the error that a command shows to the operator.
 pub(crate) fn refused(failure: RequestFailure) -> ClientError {
     match QueryError::from(failure) {

@@ -2,23 +2,29 @@
 //!
 //! Invariant: success means that every checksum of the copy was verified.
 
-use std::io::{self, IsTerminal};
+use std::io;
 use std::path::Path;
+use std::time::Duration;
 
-use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 use serde_json::json;
 
-use crate::cli::output::print::{print, print_error, print_json};
+use crate::cli::client::retry::{Retry, RetryArgs, warn};
+use crate::cli::output::print::{print, print_error, print_json, write_output};
+use crate::cli::output::progress::Progress;
 use crate::cli::{BackupArgs, RestoreArgs};
 pub(crate) use crate::node::date;
 use crate::node::{self, BackupSummary, Copied, CopyError};
 use headcount_calendar::UtcTime;
+use headcount_client::ClientError;
 use headcount_model::Horizon;
 use headcount_model::plural::counted;
 
 /// The path argument that selects standard input or standard output.
 const STREAM: &str = "-";
+
+/// How often a transfer may break and still get the whole time for retries.
+const OUTAGES_MAX: usize = 10;
 
 /// The summary in JSON.
 #[derive(Serialize)]
@@ -62,12 +68,29 @@ const NICE: i32 = 19;
 /// # Errors
 /// The node refuses, the connection breaks, or the backup can't be written.
 pub async fn backup(args: &BackupArgs) -> Result<bool, CopyError> {
+    let retry_for_s = Duration::ZERO;
+    backup_retrying(args, RetryArgs { retry_for_s }).await
+}
+
+/// Does the same as [`backup`], and continues a backup into a directory after an outage.
+pub(crate) async fn backup_retrying(
+    args: &BackupArgs,
+    retry: RetryArgs,
+) -> Result<bool, CopyError> {
     // Yield the CPU to a service on the same machine. A failure only slows that service's clients.
     let _ = rustix::process::setpriority_process(None, NICE);
     let secret = args.secret.cluster_secret_file.as_ref();
     let from = (args.node.url.as_str(), args.counter.as_ref());
+    let progress = Progress::after_delay(args.json);
+    progress.show("waiting for the backup to begin".to_owned());
     if args.to == STREAM {
-        let bytes = node::back_up_to(from, secret, args.rate, &mut io::stdout().lock()).await?;
+        let mut output = Streamed {
+            bytes: 0,
+            progress: &progress,
+        };
+        let streaming = node::back_up_to(from, secret, args.rate, &mut output);
+        let bytes = progress.during(streaming).await?;
+        progress.clear();
         // Standard output has the backup.
         if args.json {
             crate::cli::output::print::print_json_error(&json!({ "bytes": bytes }));
@@ -76,11 +99,10 @@ pub async fn backup(args: &BackupArgs) -> Result<bool, CopyError> {
         }
         return Ok(true);
     }
-    let progress = progress_bar();
-    let received = |bytes| progress.set_position(bytes);
-    let copied = node::back_up_all(from, secret, args.rate, Path::new(&args.to), received).await;
-    progress.finish_and_clear();
-    let copied = copied?;
+    let copied = progress
+        .during(into_directory(args, retry, &progress))
+        .await?;
+    progress.clear();
     let summary = copied.total();
     let what = match copied.stores.len() {
         1 => format!("counter {}", summary.counter),
@@ -99,6 +121,68 @@ pub async fn backup(args: &BackupArgs) -> Result<bool, CopyError> {
             date(summary.taken_at_ms)
         ))
     })
+}
+
+fn show_received(progress: &Progress, bytes: u64) {
+    progress.show(format!("backing up: {} received", size(bytes)));
+}
+
+/// Standard output, which reports its progress.
+struct Streamed<'p> {
+    bytes: u64,
+    progress: &'p Progress,
+}
+
+impl io::Write for Streamed<'_> {
+    fn write(&mut self, part: &[u8]) -> io::Result<usize> {
+        write_output(part)?;
+        self.bytes += part.len() as u64;
+        show_received(self.progress, self.bytes);
+        Ok(part.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Repeats the backup until it is complete, or an outage has lasted longer than `retry` allows.
+async fn into_directory(
+    args: &BackupArgs,
+    retry: RetryArgs,
+    progress: &Progress,
+) -> Result<Copied, CopyError> {
+    let (from, to) = (
+        (args.node.url.as_str(), args.counter.as_ref()),
+        Path::new(&args.to),
+    );
+    let secret = args.secret.cluster_secret_file.as_ref();
+    let (mut outage, mut outages_left) = (None, OUTAGES_MAX);
+    loop {
+        let mut has_received = false;
+        let received = |bytes| {
+            has_received = true;
+            show_received(progress, bytes);
+        };
+        let attempt = node::attempt_backup(from, secret, args.rate, to, outage.is_some(), received);
+        let error = match attempt.await {
+            Ok(copied) => return Ok(copied),
+            Err(failed) if failed.is_outage => failed.error,
+            Err(failed) => return Err(failed.error),
+        };
+        if has_received && outages_left > 0 {
+            (outage, outages_left) = (None, outages_left - 1);
+        }
+        let tell = |_: &str| {
+            let text = format!("retrying for up to {:?}, because {error}", retry.limit());
+            progress.suspend(|| warn(&text, args.json));
+        };
+        let retry = outage.get_or_insert_with(|| Retry::new(retry));
+        let unanswered = ClientError::NoAnswer(String::new());
+        if retry.after(unanswered, tell).await.is_err() {
+            return Err(error);
+        }
+    }
 }
 
 /// Makes a data directory from a backup. Returns whether the summary was written.
@@ -209,13 +293,4 @@ pub(crate) fn and_readings(ids: u64) -> String {
 
 fn size(bytes: u64) -> String {
     indicatif::HumanBytes(bytes).to_string()
-}
-
-/// Shows on a terminal how much was received.
-fn progress_bar() -> ProgressBar {
-    if !io::stderr().is_terminal() {
-        return ProgressBar::hidden();
-    }
-    let style = ProgressStyle::with_template("{bytes} received, {bytes_per_sec}");
-    ProgressBar::no_length().with_style(style.unwrap_or_else(|_| ProgressStyle::default_spinner()))
 }

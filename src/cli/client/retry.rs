@@ -4,19 +4,69 @@
 
 use std::time::Duration;
 
-use clap::Args;
+use clap::{Arg, Args};
 
 use crate::cli::output::print::{print_error, print_json_error};
 use headcount_client::{ClientError, Retries};
 use headcount_units::time;
+
+const RETRY_MAX: Duration = Duration::from_secs(86_400);
+/// Stands for `--retry-for-s auto`. Programs construct [`RetryArgs`], so it can't get a field.
+const AUTO: Duration = Duration::MAX;
+/// With `auto`, the limit of a command's first request, so that a wrong `--url` fails quickly.
+const FIRST_REQUEST_MAX: Duration = Duration::from_secs(10);
+/// With `auto`, the limit of all later requests: longer than a failover of the broker.
+const LATER_REQUEST_MAX: Duration = Duration::from_secs(300);
 
 /// How long a command retries.
 #[derive(Debug, Clone, Copy, Args)]
 pub struct RetryArgs {
     /// How long to retry a request that gets no response, 5xx, 429 or 408.
     #[arg(long, value_name = "TIME", default_value = "10s",
-          value_parser = time("s", Duration::ZERO..=Duration::from_secs(86_400)))]
+          value_parser = time("s", Duration::ZERO..=RETRY_MAX))]
     pub retry_for_s: Duration,
+}
+
+impl RetryArgs {
+    /// The id of the flag.
+    pub(crate) const ID: &str = "retry_for_s";
+
+    /// The limit of a request.
+    pub(crate) fn limit(self) -> Duration {
+        match self.retry_for_s {
+            AUTO => LATER_REQUEST_MAX,
+            given => given,
+        }
+    }
+
+    /// The arguments for a command's first request.
+    pub(crate) fn at_first(self) -> Self {
+        let retry_for_s = match self.retry_for_s {
+            AUTO => FIRST_REQUEST_MAX,
+            given => given,
+        };
+        Self { retry_for_s }
+    }
+}
+
+/// Makes `flag` the `--retry-for-s` of a command that may run for long, and so outlasts an outage.
+pub(crate) fn of_long_command(flag: Arg) -> Arg {
+    let given = time("s", Duration::ZERO..=RETRY_MAX);
+    let parse = move |text: &str| {
+        if text == "auto" {
+            Ok(AUTO)
+        } else {
+            given(text)
+        }
+    };
+    flag.long("retry-for-s")
+        .value_name("TIME")
+        .default_value("auto")
+        .value_parser(parse)
+        .help(
+            "How long to retry a request that gets no response, 5xx, 429 or 408. auto is 5min, but \
+             gives up within 10s if the service has not answered yet",
+        )
 }
 
 /// Retry state for one request. Only the first failure is reported to the user.
@@ -29,8 +79,8 @@ pub(crate) struct Retry {
 impl Retry {
     pub(crate) fn new(args: RetryArgs) -> Self {
         Self {
-            retries: Retries::new(args.retry_for_s),
-            unannounced_limit: Some(args.retry_for_s),
+            retries: Retries::new(args.limit()),
+            unannounced_limit: Some(args.limit()),
         }
     }
 

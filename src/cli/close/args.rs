@@ -119,7 +119,7 @@ impl CloseArgs {
             folder: self.folder.clone(),
             url: self.node.url.clone(),
             key: self.key.key.clone(),
-            retry_for: self.retry.retry_for_s,
+            retry_for: self.retry.limit(),
             request: Request {
                 from: self.from.clone(),
                 to: self.to.clone(),

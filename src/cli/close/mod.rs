@@ -6,14 +6,17 @@
 mod args;
 mod report;
 
-use std::io::IsTerminal;
+use std::sync::Arc;
 
 use headcount_books::{Error, Event};
-use indicatif::{ProgressBar, ProgressStyle};
+use headcount_model::plural::counted;
+use indicatif::HumanCount;
+use parking_lot::Mutex;
 use thiserror::Error;
 
 pub use self::args::CloseArgs;
 use super::client::retry::{remedy, warn};
+use super::output::progress::Progress;
 
 /// Why a period was not closed.
 #[derive(Debug, Error)]
@@ -27,25 +30,36 @@ fn remedy_of(error: &Error) -> &'static str {
     }
 }
 
+/// How far a closing has come.
+#[derive(Default)]
+struct State {
+    stage: String,
+    readings: u64,
+}
+
 /// Closes a period. Returns whether its totals were printed.
 ///
 /// # Errors
 /// Nothing was closed.
 pub async fn close(args: &CloseArgs) -> Result<bool, CloseError> {
-    let style = ProgressStyle::with_template("{spinner} {msg}, readings: {human_pos}, {elapsed}");
-    let progress = match (style, std::io::stderr().is_terminal()) {
-        (Ok(style), true) => ProgressBar::no_length().with_style(style),
-        _ => ProgressBar::hidden(),
+    let (progress, json) = (Arc::new(Progress::after_delay(args.json)), args.json);
+    let (shown, state) = (Arc::clone(&progress), Mutex::new(State::default()));
+    let tell = move |event: Event<'_>| {
+        let mut state = state.lock();
+        match event {
+            Event::Stage(stage) => stage.clone_into(&mut state.stage),
+            Event::Listed(readings) => state.readings += readings as u64,
+            Event::Warning(text) => shown.suspend(|| report::caution(text, json)),
+            Event::Waiting(text) => shown.suspend(|| warn(text, json)),
+            _ => {}
+        }
+        let readings = counted(HumanCount(state.readings), "reading");
+        shown.show(format!("{}, {readings} listed", state.stage));
     };
-    let (bar, json) = (progress.clone(), args.json);
-    let tell = move |event: Event<'_>| match event {
-        Event::Stage(stage) => bar.set_message(stage.to_owned()),
-        Event::Listed(entries) => bar.inc(entries as u64),
-        Event::Warning(text) => bar.suspend(|| report::caution(text, json)),
-        _ => {}
-    };
-    let closed = headcount_books::close(&args.options(), tell).await;
-    progress.finish_and_clear();
+    let (options, first_retry_for) = (args.options(), args.retry.at_first().limit());
+    let closing = headcount_books::close_within(&options, first_retry_for, tell);
+    let closed = progress.during(closing).await;
+    progress.clear();
     let closing = closed?;
     for warning in report::warnings(&closing.manifest) {
         report::caution(&warning, json);

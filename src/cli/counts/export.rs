@@ -166,12 +166,14 @@ async fn list(
     // Print the header with the first page, so that a failure never looks like an empty list.
     let mut head = layout.head();
     let mut has_items = false;
+    let mut retry = args.retry.at_first();
     loop {
-        let page = match read_page(&client, &mut request, args.retry, tell).await {
+        let page = match read_page(&client, &mut request, retry, tell).await {
             Ok(page) => page,
             Err(error) if listed == 0 => return Err(error.into()),
             Err(error) => return Err(ListError::Incomplete(listed, error)),
         };
+        retry = args.retry;
         let rows = layout.rows(&page.tenants, listed, terminal);
         if !(print(std::mem::take(&mut head)) && print(&rows)) {
             return Ok(false);

@@ -4,4 +4,5 @@
 
 pub(crate) mod error_format;
 pub(crate) mod print;
+pub(crate) mod progress;
 pub(crate) mod table;

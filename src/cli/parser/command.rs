@@ -3,7 +3,7 @@
 //! Invariant: the documentation of a command is its help. It says what the command does and needs,
 //! and for an operator command also what it risks.
 
-use clap::{Parser, Subcommand};
+use clap::{Arg, Parser, Subcommand};
 
 use super::manuals::{CompletionsArgs, ManArgs};
 use crate::cli::add::AddArgs;
@@ -13,6 +13,7 @@ use crate::cli::admin::operator_args::{
     RepartitionArgs, RestoreArgs, SalvageArgs, SkipPoisonArgs,
 };
 use crate::cli::client::client_args::{BenchArgs, CountArgs, HealthArgs, StatusArgs};
+use crate::cli::client::retry::{RetryArgs, of_long_command};
 use crate::cli::close::CloseArgs;
 use crate::cli::counts::export::{ExportArgs, TenantsArgs};
 use crate::cli::demo::DemoArgs;
@@ -144,6 +145,7 @@ Prepay 50 credits, then use some. Put -- before a tenant or id that may begin wi
 Export all tenants, or some:
   headcount export > counts.csv
   headcount export --prefix eu- --format ndjson")]
+    #[command(mut_arg(RetryArgs::ID, of_long_command))]
     Export(ExportArgs),
     /// Print the number of ids in a period, or the sum of a meter, for one tenant or all.
     ///
@@ -203,6 +205,7 @@ The newest readings:
 
 Copy all readings to another service:
   headcount readings --format ndjson | headcount load --readings --url other:3000")]
+    #[command(mut_arg(RetryArgs::ID, of_long_command))]
     Readings(ReadingsArgs),
     /// Close a billing period, and write its totals to a folder; safe to run again.
     ///
@@ -222,6 +225,7 @@ Close May:
 
 Close June, with adjustments for May:
   headcount close books --from 2025-06-01 --to 2025-07-01")]
+    #[command(mut_arg(RetryArgs::ID, of_long_command))]
     Close(CloseArgs),
     /// Check that a node is alive; fails if it is not.
     Health(HealthArgs),
@@ -288,6 +292,7 @@ Count a list of ids for one tenant:
     /// The service does not know your books, so close and finalize the old periods first. The exit
     /// status is 0 only if all counters have purged. The API key needs the delete and read scopes
     /// for all tenants, and with --carry also the write scope.
+    #[command(mut_arg(RetryArgs::ID, of_long_command))]
     Expire(ExpireArgs),
     /// Remove the data of erased tenants, and optionally voided readings, from disk now.
     ///
@@ -296,6 +301,7 @@ Count a list of ids for one tenant:
     ///
     /// The names of erased tenants stay on disk. Backups, and the queues of counters that are down,
     /// are not purged.
+    #[command(mut_arg(RetryArgs::ID, of_long_command))]
     Purge(PurgeArgs),
     /// Measure a service's throughput and latency, and verify its counts.
     ///
@@ -443,6 +449,7 @@ Back up the service on this machine; run it again to update the backup:
 
 Keep each backup as one file:
   headcount backup --to - > new.backup && mv new.backup headcount.backup")]
+    #[command(arg(of_long_command(Arg::new(RetryArgs::ID))))]
     Backup(BackupArgs),
     /// Create a data directory from a backup.
     ///

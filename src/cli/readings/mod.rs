@@ -113,6 +113,7 @@ impl<'a> List<'a> {
             client: PublicClient::new(&args.list.node.url)?.with_key(&args.list.key.key)?,
             request: args.request(),
             retry: args.list.retry,
+            has_answer: false.into(),
             tell: Box::new(move |text| bar.suspend(|| warn(text, json))),
         };
         Ok(Self {
@@ -137,7 +138,9 @@ impl<'a> List<'a> {
         }
         let (reader, mut request) = (Arc::clone(&self.reader), self.args.list.request());
         loop {
-            let page = read_page(&reader.client, &mut request, reader.retry, &reader.tell).await?;
+            let page =
+                read_page(&reader.client, &mut request, reader.retry(), &reader.tell).await?;
+            reader.note_answer();
             self.exact &= page.exact;
             self.missing.extend(page.missing_partitions);
             let tenants = page.tenants.into_iter().map(|row| row.tenant);

@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use headcount_client::{ClientError, PublicClient, ReadingsPage, ReadingsRequest};
 use tokio::sync::mpsc;
@@ -22,11 +23,26 @@ pub(in crate::cli) struct ListReader {
     pub client: PublicClient,
     pub request: ReadingsRequest,
     pub retry: RetryArgs,
+    /// Whether the service has answered the command yet.
+    pub has_answer: AtomicBool,
     /// Tells the user of a retry.
     pub tell: Box<dyn Fn(&str) + Send + Sync>,
 }
 
 impl ListReader {
+    /// How long the next request is retried.
+    pub(super) fn retry(&self) -> RetryArgs {
+        if self.has_answer.load(Ordering::Relaxed) {
+            self.retry
+        } else {
+            self.retry.at_first()
+        }
+    }
+
+    pub(super) fn note_answer(&self) {
+        self.has_answer.store(true, Ordering::Relaxed);
+    }
+
     /// Sends a tenant's pages until the last page, an error, or the receiver is dropped.
     async fn send_pages(self: Arc<Self>, tenant: String, pages: mpsc::Sender<Read>) {
         let mut cursor = None;
@@ -41,11 +57,14 @@ impl ListReader {
     }
 
     async fn page(&self, tenant: &str, cursor: Option<&str>) -> Read {
-        let mut retry = Retry::new(self.retry);
+        let mut retry = Retry::new(self.retry());
         loop {
             let read = self.client.readings_page(tenant, &self.request, cursor);
             match read.await {
-                Ok(page) => return Ok(page),
+                Ok(page) => {
+                    self.note_answer();
+                    return Ok(page);
+                }
                 Err(error) => retry.after(error, &self.tell).await?,
             }
         }

@@ -4,7 +4,6 @@
 
 mod erase;
 mod expire;
-mod progress;
 mod purge;
 mod void;
 

@@ -8,9 +8,9 @@ use std::time::Duration;
 use clap::Args;
 use thiserror::Error;
 
-use super::progress::Progress;
 use crate::cli::client::retry::{RetryArgs, remedy, retried};
 use crate::cli::output::print::{print, print_error};
+use crate::cli::output::progress::Progress;
 use crate::cli::{KeyArgs, UrlArgs};
 use headcount_client::{ClientError, CounterPurge, PublicClient};
 use headcount_model::plural::{agree, counted};
@@ -68,6 +68,8 @@ pub enum PurgeError {
 #[derive(Clone, Copy)]
 pub(super) struct Purge {
     pub readings: bool,
+    /// For the request that begins the purge.
+    pub begin: RetryArgs,
     pub retry: RetryArgs,
 }
 
@@ -78,7 +80,16 @@ pub(super) struct Purge {
 pub async fn purge(args: &PurgeArgs) -> Result<bool, PurgeError> {
     let client = PublicClient::new(&args.node.url)?.with_key(&args.key.key)?;
     let (readings, retry) = (args.readings, args.retry);
-    purge_all(&client, Purge { readings, retry }).await?;
+    let begin = retry.at_first();
+    purge_all(
+        &client,
+        Purge {
+            readings,
+            begin,
+            retry,
+        },
+    )
+    .await?;
     Ok(print(if args.readings {
         PURGED_READINGS
     } else {
@@ -148,7 +159,7 @@ async fn follow(client: &PublicClient, args: Purge) -> Result<Vec<CounterPurge>,
             client.purge_status().await
         }
     };
-    let begun = retried(args.retry, print_error, begin).await?;
+    let begun = retried(args.begin, print_error, begin).await?;
     let (mut counters, mut pause) = (begun.counters, POLL_MIN);
     while counters.iter().any(is_purging) {
         let purging = counters.iter().filter(|counter| is_purging(counter));

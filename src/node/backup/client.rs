@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -26,8 +26,8 @@ use headcount_auth::ClusterSecret;
 use headcount_client::ClientError;
 use headcount_cluster::partitions::place;
 use headcount_model::{CounterName, Division, Origin, Partition, Partitioning};
-use headcount_rpc::SnapshotStream;
 use headcount_rpc::messages::{BackupPlan, BackupRequest, PlannedStore};
+use headcount_rpc::{QueryError, SnapshotStream};
 use headcount_rpc_client::{find_backup_plan, report_backup, request_backup, request_backup_plan};
 use headcount_store::disk::{
     BackupCheck, BackupDir, BackupError, BackupLabel, BackupSummary, DiskOptions,
@@ -75,6 +75,25 @@ struct Run<'a> {
     /// Lists no partitions if the node runs an earlier release.
     plan: BackupPlan,
     division: Option<Division>,
+    /// Whether an earlier attempt was interrupted. The service may then still be recovering.
+    is_retry: bool,
+    /// Whether a partition has failed for a reason that waiting does not cure.
+    has_lasting_failure: AtomicBool,
+}
+
+/// Why an attempt at a backup has failed.
+pub(crate) struct FailedAttempt {
+    pub(crate) error: CopyError,
+    /// Whether the service failed after the backup had begun, so that another attempt may succeed.
+    pub(crate) is_outage: bool,
+}
+
+fn is_outage(error: &CopyError) -> bool {
+    match error {
+        CopyError::Client(error) => headcount_rpc_client::is_outage(error),
+        CopyError::Interrupted(error) => matches!(error, QueryError::Unreachable(_)),
+        _ => false,
+    }
 }
 
 /// Where to request a store's backup, and the service and partition that the store belongs to.
@@ -137,6 +156,8 @@ impl<'a> Run<'a> {
             recounting: tokio::sync::Mutex::default(),
             plan,
             division,
+            is_retry: false,
+            has_lasting_failure: AtomicBool::new(false),
         })
     }
 
@@ -349,31 +370,40 @@ impl<'a> Run<'a> {
         };
         let (mut replicas, mut errors) = (self.replicas(part.0), Vec::new());
         if replicas.is_empty() {
+            self.note_failure(self.is_retry);
             return Err(failed(
                 &"no replica is complete; headcount status tells why",
             ));
         }
-        let before =
-            BackupDir::label(&set::dir_to_read(set, part)).map_err(|error| failed(&error))?;
+        let before = BackupDir::label(&set::dir_to_read(set, part)).map_err(|error| {
+            self.note_failure(false);
+            failed(&error)
+        })?;
         replicas.sort_by_key(|replica| {
             before
                 .as_ref()
                 .is_none_or(|label| label.counter != replica.counter)
         });
-        let mut is_fork = false;
+        let (mut is_fork, mut are_outages) = (false, true);
         for replica in replicas {
             match self.replica(replica, set, part, progress).await {
                 Ok(received) => return Ok(received),
                 Err(error) => {
                     is_fork |= matches!(error, CopyError::Backup(BackupError::Forked { .. }));
+                    are_outages &= is_outage(&error);
                     errors.push(format!("{}: {error}", replica.counter));
                 }
             }
         }
+        self.note_failure(are_outages);
         Err(Failure {
             is_fork,
             ..failed(&errors.join("; "))
         })
+    }
+
+    fn note_failure(&self, is_outage: bool) {
+        (self.has_lasting_failure).fetch_or(!is_outage, Ordering::Relaxed);
     }
 
     async fn replica(
@@ -461,14 +491,50 @@ fn settle(set: &Path, outcomes: Vec<Result<Received, Failure>>) -> Result<Vec<Cu
 /// # Errors
 /// [`CopyError`]. Each partition has its new backup, or the one before.
 pub async fn back_up_all(
-    (url, counter): (&str, Option<&CounterName>),
+    from: (&str, Option<&CounterName>),
     secret: Option<&ClusterSecret>,
     bytes_per_s: usize,
     to: &Path,
     progress: impl FnMut(u64),
 ) -> Result<Copied, CopyError> {
-    refuse_file(to, "--to, or write one file with --to - > FILE")?;
-    let run = Run::plan(url, secret, bytes_per_s).await?;
+    let attempt = attempt_backup(from, secret, bytes_per_s, to, false, progress).await;
+    attempt.map_err(|failed| failed.error)
+}
+
+/// Does the same as [`back_up_all`], and tells whether to try again. `is_retry` is whether an
+/// outage has ended an earlier attempt, whose complete files this attempt keeps.
+pub(crate) async fn attempt_backup(
+    (url, counter): (&str, Option<&CounterName>),
+    secret: Option<&ClusterSecret>,
+    bytes_per_s: usize,
+    to: &Path,
+    is_retry: bool,
+    progress: impl FnMut(u64),
+) -> Result<Copied, FailedAttempt> {
+    let failed = |error, is_outage| FailedAttempt { error, is_outage };
+    refuse_file(to, "--to, or write one file with --to - > FILE")
+        .map_err(|error| failed(error.into(), false))?;
+    let planned = Run::plan(url, secret, bytes_per_s).await;
+    let mut run = planned.map_err(|error| {
+        let is_unready = matches!(error, CopyError::Input { .. }) || is_outage(&error);
+        failed(error, is_retry && is_unready)
+    })?;
+    run.is_retry = is_retry;
+    copy(&run, counter, to, progress).await.map_err(|error| {
+        let is_outage = match &error {
+            CopyError::Partly(_) => !run.has_lasting_failure.load(Ordering::Relaxed),
+            error => is_outage(error),
+        };
+        failed(error, is_outage)
+    })
+}
+
+async fn copy(
+    run: &Run<'_>,
+    counter: Option<&CounterName>,
+    to: &Path,
+    progress: impl FnMut(u64),
+) -> Result<Copied, CopyError> {
     let (progress, received) = (RefCell::new(progress), Cell::new(0));
     let progress = &|bytes| {
         received.set(received.get() + bytes as u64);
@@ -489,7 +555,7 @@ pub async fn back_up_all(
                  service, which is unchanged; {remedy}, or use an empty directory",
                 to.display()
             );
-            return Err(unusable(url, why));
+            return Err(unusable(run.url, why));
         }
         _ => vec![run.store(&run.only(counter)?, to, progress).await?.summary],
     };
@@ -498,7 +564,7 @@ pub async fn back_up_all(
     }
     Ok(Copied {
         stores,
-        service: run.plan.service,
+        service: run.plan.service.clone(),
         ..Copied::default()
     })
 }

@@ -21,11 +21,11 @@ use self::carry::{Carry, carry};
 use self::pages::Service;
 use self::plan::Plan;
 use self::survey::survey;
-use super::progress::Progress;
 use super::purge::{Purge, PurgeError, purge_all};
 use crate::cli::admin::operator::confirm;
 use crate::cli::client::retry::{RetryArgs, remedy, retried, warn};
 use crate::cli::output::print::{print, print_aside, print_error, print_json};
+use crate::cli::output::progress::Progress;
 use crate::cli::{KeyArgs, UrlArgs};
 
 /// The arguments of `headcount expire`.
@@ -159,6 +159,7 @@ pub async fn expire(args: &ExpireArgs) -> Result<bool, ExpireError> {
         client,
         Purge {
             readings: true,
+            begin: args.retry,
             retry: args.retry,
         },
     )
@@ -178,7 +179,7 @@ async fn read_plan(client: &PublicClient, args: &ExpireArgs) -> Result<Plan, Exp
     let tz = args.tz.as_ref().and_then(TimeZone::iana_name);
     let preview = async || client.preview_expiry(&args.before, tz).await;
     let mut plan = Plan {
-        horizon: instant(&retried(args.retry, tell, preview).await?)?,
+        horizon: instant(&retried(args.retry.at_first(), tell, preview).await?)?,
         current: None,
         allows_most: args.allow_most,
         zone: args.tz.clone().unwrap_or(TimeZone::UTC),
@@ -203,7 +204,7 @@ fn service<'a>(client: &'a PublicClient, args: &'a ExpireArgs, plan: &Plan) -> S
     Service {
         client,
         args,
-        progress: Progress::after_delay(),
+        progress: Progress::after_delay(args.json),
         start: plan.current.unwrap_or(Timestamp::UNIX_EPOCH),
         horizon: plan.horizon,
     }

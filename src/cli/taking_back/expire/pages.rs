@@ -11,7 +11,7 @@ use jiff::Timestamp;
 
 use super::{ExpireArgs, ExpireError};
 use crate::cli::client::retry::warn;
-use crate::cli::taking_back::progress::Progress;
+use crate::cli::output::progress::Progress;
 use crate::cli::usage::read_shrinking;
 
 const PAGE_TENANTS_MAX: usize = 1_000;

@@ -9,19 +9,23 @@ use std::time::{Duration, Instant};
 use indicatif::ProgressBar;
 use parking_lot::Mutex;
 
-use crate::cli::output::print::print_error;
+use super::print::{print_error, print_json_error};
 
 /// Interval between lines of progress without a terminal.
 const NOTICE_EVERY: Duration = Duration::from_secs(10);
+/// Interval between two steps of the spinner in [`Progress::during`].
+const TICK_EVERY: Duration = Duration::from_millis(250);
 
-pub(super) struct Progress {
+pub(crate) struct Progress {
     spinner: ProgressBar,
     next_notice: Mutex<Instant>,
+    /// Whether a log gets JSON.
+    is_json: bool,
 }
 
 impl Progress {
     /// Shows `waiting` on a terminal. A log gets the first text that follows.
-    pub(super) fn new(waiting: &'static str) -> Self {
+    pub(crate) fn new(waiting: &'static str) -> Self {
         let spinner = if std::io::stderr().is_terminal() {
             ProgressBar::new_spinner()
         } else {
@@ -32,34 +36,61 @@ impl Progress {
         Self {
             spinner,
             next_notice,
+            is_json: false,
         }
     }
 
     /// For an operation that is usually too quick to be worth a line in a log.
-    pub(super) fn after_delay() -> Self {
-        let progress = Self::new("");
+    pub(crate) fn after_delay(is_json: bool) -> Self {
+        let mut progress = Self::new("");
+        progress.is_json = is_json;
         *progress.next_notice.lock() += NOTICE_EVERY;
         progress
     }
 
-    pub(super) fn show(&self, text: String) {
+    pub(crate) fn show(&self, text: String) {
         self.spinner.set_message(text);
         self.tick();
     }
 
     /// Shows that the operation is still running.
-    pub(super) fn tick(&self) {
+    pub(crate) fn tick(&self) {
         self.spinner.tick();
         let (text, mut next_notice) = (self.spinner.message(), self.next_notice.lock());
         if self.spinner.is_hidden() && !text.is_empty() && Instant::now() >= *next_notice {
             *next_notice = Instant::now() + NOTICE_EVERY;
-            print_error(&text);
+            if self.is_json {
+                print_json_error(&serde_json::json!({ "progress": text }));
+            } else {
+                print_error(&text);
+            }
         }
+    }
+
+    /// Runs `work`, and repeats the last text while the work reports nothing new.
+    pub(crate) async fn during<T>(&self, work: impl Future<Output = T>) -> T {
+        let mut work = std::pin::pin!(work);
+        loop {
+            match tokio::time::timeout(TICK_EVERY, &mut work).await {
+                Ok(done) => return done,
+                Err(_) => self.tick(),
+            }
+        }
+    }
+
+    /// Hides the spinner while `print` writes to standard error.
+    pub(crate) fn suspend(&self, print: impl FnOnce()) {
+        self.spinner.suspend(print);
+    }
+
+    /// Removes the spinner, as dropping does.
+    pub(crate) fn clear(&self) {
+        self.spinner.finish_and_clear();
     }
 }
 
 impl Drop for Progress {
     fn drop(&mut self) {
-        self.spinner.finish_and_clear();
+        self.clear();
     }
 }
