@@ -19,6 +19,9 @@ use headcount_testkit::small_disk::SmallDisk;
 /// The sums after [`fill`].
 const SUMS: &str = "hooli -70, initech 5";
 
+/// With several partitions a carry takes three writes, and can be interrupted between them.
+const DIVIDED: &str = "--partitions=2";
+
 fn day(day: usize) -> String {
     format!("2025-01-{day:02}T00:00:00Z")
 }
@@ -162,7 +165,7 @@ fn any_date_restores_the_balances_after_an_interruption() {
         (3, SUMS),
     ] {
         for then in 2..=4 {
-            let node = fill(Node::start(&["--reading-ids=hash"]));
+            let node = fill(Node::start(&["--reading-ids=hash", DIVIDED]));
             let url = node.url();
             interrupt(&node, 3, writes);
             assert_eq!(sums(url, 1), meanwhile);
@@ -180,7 +183,7 @@ fn a_reading_that_arrives_during_the_carry_is_carried() {
     let node = fill(Node::start(&[]));
     let url = node.url().to_owned();
     let busy = relay(&node, move |earlier| {
-        if earlier == 1 {
+        if earlier == 0 {
             load(&url, [row("hooli", "ann", 1, -9)]);
         }
         true
@@ -191,28 +194,66 @@ fn a_reading_that_arrives_during_the_carry_is_carried() {
 
 #[test]
 fn a_voided_half_or_a_fast_clock_gives_no_credit() {
-    let node = fill(Node::start(&[]));
-    let url = node.url();
-    output(
-        url,
-        &format!("void --readings --tenant hooli --id carry-out-{}", day(2)),
-    );
-    failure(url, &expire(2, "--carry credits"), "is voided");
-    assert_eq!(sums(url, 1), SUMS);
+    for (flag, writes) in [("--partitions=1", 1), (DIVIDED, 3)] {
+        let node = fill(Node::start(&[flag]));
+        let url = node.url();
+        output(
+            url,
+            &format!("void --readings --tenant hooli --id carry-out-{}", day(2)),
+        );
+        failure(url, &expire(2, "--carry credits"), "is voided");
+        assert_eq!(sums(url, 1), SUMS);
 
-    interrupt(&node, 3, 3);
-    let mut ahead = listed(url);
-    for row in &mut ahead {
-        row["revision"] = json!(1_u64 << 50);
+        interrupt(&node, 3, writes);
+        let mut ahead = listed(url);
+        for row in &mut ahead {
+            row["revision"] = json!(1_u64 << 50);
+        }
+        load(url, ahead.into_iter().chain([row("hooli", "ann", 1, 1)]));
+        output(url, &expire(3, "--carry credits"));
+        assert_eq!(sums(url, 3), "hooli -69, initech 5");
     }
-    load(url, ahead.into_iter().chain([row("hooli", "ann", 1, 1)]));
-    output(url, &expire(3, "--carry credits"));
-    assert_eq!(sums(url, 3), "hooli -69, initech 5");
+}
+
+/// How many of 200 balances differ before each write of their carry, until the horizon rises.
+fn wrong_balances(flags: &[&str]) -> Vec<usize> {
+    let node = Node::start(flags);
+    let tenants =
+        (0..200).map(|n| row(&format!("t{n}"), "ann", 1, if n % 3 == 0 { 5 } else { -70 }));
+    load(node.url(), tenants);
+    let (url, before) = (node.url().to_owned(), sums(node.url(), 1));
+    let (sender, wrong) = std::sync::mpsc::channel();
+    let watching = relay(&node, move |_| {
+        if !output(&url, "status").contains("expired before") {
+            let now = sums(&url, 1);
+            let pairs = now.split(", ").zip(before.split(", "));
+            sender
+                .send(pairs.filter(|(now, before)| now != before).count())
+                .unwrap();
+        }
+        true
+    });
+    output(&watching.url, &expire(2, "--carry credits"));
+    wrong.try_iter().collect()
+}
+
+#[test]
+fn with_one_partition_no_balance_ever_changes_although_bodies_are_halved() {
+    let wrong = wrong_balances(&["--body-bytes-max=16KiB"]);
+    assert!(
+        wrong.len() > 5 && wrong.iter().all(|count| *count == 0),
+        "{wrong:?}"
+    );
+}
+
+#[test]
+fn with_several_partitions_few_balances_are_low_at_a_time() {
+    assert_eq!(wrong_balances(&[DIVIDED]).into_iter().max(), Some(16));
 }
 
 #[test]
 fn the_job_of_0_7_and_the_flag_continue_each_other() {
-    let (node, work) = (fill(Node::start(&[])), TempDir::new().unwrap());
+    let (node, work) = (fill(Node::start(&[DIVIDED])), TempDir::new().unwrap());
     let url = node.url();
     let job = |old, new, stop_at: &str| {
         let (old, new, work) = (day(old), day(new), work.path().display());
@@ -302,7 +343,7 @@ fn a_pair_with_other_ids_is_not_added_to() {
 
 #[test]
 fn a_backup_from_before_during_or_after_a_carry_has_the_balances() {
-    let (node, temporary) = (fill(Node::start(&[])), TempDir::new().unwrap());
+    let (node, temporary) = (fill(Node::start(&[DIVIDED])), TempDir::new().unwrap());
     let (url, dir) = (node.url(), temporary.path());
     let backup = |name| assert_output(dir, &format!("backup --to {name} --url {url}"), 0, "");
     backup("before");
@@ -317,7 +358,7 @@ fn a_backup_from_before_during_or_after_a_carry_has_the_balances() {
             0,
             "",
         );
-        let copy = Node::start_in(&dir.join(format!("{name}.d")), &[]);
+        let copy = Node::start_in(&dir.join(format!("{name}.d")), &[DIVIDED]);
         output(copy.url(), &expire(3, "--carry credits"));
         assert_eq!(sums(copy.url(), 3), SUMS, "{name}");
     }
@@ -325,7 +366,7 @@ fn a_backup_from_before_during_or_after_a_carry_has_the_balances() {
 
 #[test]
 fn a_tenant_that_is_erased_during_a_carry_does_not_block_the_repeat() {
-    let node = fill(Node::start(&[]));
+    let node = fill(Node::start(&[DIVIDED]));
     let url = node.url().to_owned();
     let erasing = relay(&node, move |earlier| {
         if earlier == 1 {

@@ -17,12 +17,12 @@ use headcount_model::{DIMENSIONS_MAX, Decimal};
 
 pub(super) use self::flag::Carry;
 use self::pairs::{Balance, Planner};
-use self::post::Poster;
+use self::post::{Carried, Poster};
 use self::read::{History, Statements};
 use super::ExpireError;
 use super::pages::Service;
 
-/// The changes that are posted together. One wallet's changes may exceed the limit.
+/// The changes that are planned before they are posted. One wallet's changes may exceed the limit.
 const BATCH_CHANGES_MAX: usize = 10_000;
 /// The reads of all wallets after the confirmation. Without late readings, two are enough.
 const PASSES_MAX: usize = 5;
@@ -130,7 +130,10 @@ impl Wallets {
             if statement.is_none() || planner.changes.len() >= BATCH_CHANGES_MAX {
                 tally.was_unsettled |= !planner.changes.is_empty();
                 if let Some(poster) = &mut poster {
-                    poster.post(meter, &names, &planner.changes).await?;
+                    let names = &names;
+                    poster
+                        .post(Carried { meter, names }, &planner.changes)
+                        .await?;
                 }
                 planner.changes.clear();
             }
@@ -196,7 +199,10 @@ pub(super) fn check_flags(flags: &[Carry], meters: &[MeterNames]) -> Result<(), 
 
 /// Posts pairs until every expiring sum of `meters` is 0.
 pub(super) async fn carry(service: &Service<'_>, meters: &[&Wallets]) -> Result<(), ExpireError> {
-    let mut poster = Poster::new(service);
+    if meters.is_empty() {
+        return Ok(());
+    }
+    let mut poster = Poster::new(service).await?;
     for _ in 0..PASSES_MAX {
         let mut has_posted = false;
         for wallets in meters {

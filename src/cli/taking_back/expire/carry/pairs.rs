@@ -105,7 +105,7 @@ impl Statement {
     }
 }
 
-/// A post is not atomic, so each step must be acknowledged before the next begins.
+/// A post is not atomic across partitions, so each step must count before the next begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Step {
     RaiseOut,
@@ -146,6 +146,14 @@ impl Change {
         reading.dimensions = dimensions;
         reading.dimension(CARRY, self.tag).value(meter, self.amount)
     }
+}
+
+/// Of one wallet's changes, those that no later step replaces. An atomic post needs no others.
+pub(super) fn final_changes(changes: &[Change]) -> impl Iterator<Item = &Change> {
+    changes.iter().filter(|change| {
+        let replaces = |other: &Change| other.tag == change.tag && other.step > change.step;
+        !changes.iter().any(replaces)
+    })
 }
 
 /// A wallet's sum at the new horizon.
