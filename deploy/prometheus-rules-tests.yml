@@ -485,3 +485,42 @@ tests:
             exp_annotations:
               summary: "Most spends at a fail"
               description: "The response to a failed spend has the cause. Check headcount status too."
+  # Three minutes in which 30 % of the spends are slow, or lose their callers.
+  - interval: 30s
+    input_series:
+      - series: 'headcount_spend_duration_seconds_count{instance="slow"}'
+        values: '0+100x40'
+      - series: 'headcount_spend_duration_seconds_bucket{instance="slow", le="1"}'
+        values: '0+100x20 2070+70x5 2520+100x13'
+      - series: 'headcount_spend_duration_seconds_count{instance="first-scans"}'
+        values: '0+2x40'
+      - series: 'headcount_spend_duration_seconds_bucket{instance="first-scans", le="1.0"}'
+        values: '0x40'
+      - series: 'headcount_spends_total{instance="left", outcome="admitted"}'
+        values: '0+100x40'
+      - series: 'headcount_spends_abandoned_total{instance="left"}'
+        values: '0x20 30+30x5 180x13'
+      - series: 'headcount_spends_total{instance="busy", outcome="admitted"}'
+        values: '0+1000x40'
+      - series: 'headcount_spends_abandoned_total{instance="busy"}'
+        values: '0+30x40'
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: HeadcountSpendsSlow
+      - eval_time: 17m
+        alertname: HeadcountSpendsSlow
+      - eval_time: 13m
+        alertname: HeadcountSpendsSlow
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              instance: slow
+            exp_annotations:
+              summary: "Spends at slow take over a second, or their callers give up"
+              description: "Check the CPU and the disks of the nodes and the broker, and whether limits scan. See Slow spends in the manual."
+          - exp_labels:
+              severity: critical
+              instance: left
+            exp_annotations:
+              summary: "Spends at left take over a second, or their callers give up"
+              description: "Check the CPU and the disks of the nodes and the broker, and whether limits scan. See Slow spends in the manual."

@@ -2,11 +2,14 @@
 //!
 //! Invariant: metrics, `status` and the summaries of the tools agree.
 
+use std::io::Write;
+use std::net::TcpStream;
+
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::api::meters::{post, reading};
-use crate::node::{Node, items, run};
+use crate::node::{ApiResponse, Node, items, run};
 use crate::storage::backup::assert_output;
 use headcount_testkit::wait;
 
@@ -91,4 +94,68 @@ async fn the_tools_count_each_tenant_once_whether_it_has_items_or_readings() {
     ] {
         assert_output(dir.path(), line, 0, said);
     }
+}
+
+/// Sends the first bytes of a post, and hangs up.
+fn hang_up(node: &Node, path: &str, body: &str, sent_bytes: usize) {
+    let head = format!(
+        "POST {path} HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n\
+         Content-Length: {}\r\n\r\n",
+        body.len()
+    );
+    let mut caller = TcpStream::connect(node.url().replace("http://", "")).expect("connected");
+    let request = head + &body[..sent_bytes];
+    caller.write_all(request.as_bytes()).expect("sent");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn callers_that_leave_show_as_abandoned_spends_and_not_as_wrong_posts() {
+    let node = Node::start(&[]);
+    let status = || run(&["status", "--url", node.url()]);
+    let abandoned = async |count| {
+        wait::until("abandoned spends", async || {
+            let seen = metric(&node, "spends_abandoned_total").await;
+            (seen == Some(count)).then_some(()).ok_or(seen)
+        })
+        .await;
+    };
+    let mut spend = reading("a", 0, 2, 5, "s");
+    spend["limits"] = json!([{"meter": "cost", "max": 1_000}]);
+    post(&node, "/spend", spend.clone()).await;
+    let body = spend.to_string();
+    for path in ["/items", "/readings", "/spend"] {
+        hang_up(&node, path, &body, 9);
+    }
+    abandoned(1).await;
+    let ran = status();
+    assert!(ran.status.success() && !ran.stdout.contains("refused"));
+
+    spend["limits"][0]["meter"] = json!("other");
+    let invalid = node.request(reqwest::Method::POST, "/spend").json(&spend);
+    assert_eq!(ApiResponse::of(invalid).await.status, 422);
+    assert!(status().stdout.contains("posts refused (spend): 1"));
+
+    node.pause();
+    (0..9).for_each(|_| hang_up(&node, "/spend", &body, body.len()));
+    node.resume();
+    abandoned(10).await;
+    let ran = status();
+    assert_eq!(ran.status.code(), Some(1));
+    assert!(ran.stdout.contains("the callers of 10 left"), "{ran:?}");
+    assert!(!ran.stdout.contains("Content-Type"), "{ran:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn status_asks_for_nothing_that_a_key_for_metrics_may_not_read() {
+    let dir = TempDir::new().expect("a directory");
+    let add = "key add monitor --scope metrics --data-dir .";
+    let key = assert_output(dir.path(), add, 0, "");
+    let key = key.lines().next().expect("a key");
+    let node = Node::start_in(dir.path(), &[]);
+    let ran = run(&["status", "--url", node.url(), "--key", key]);
+    assert!(ran.status.success(), "{ran:?}");
+    let metrics = node.request(reqwest::Method::GET, "/metrics");
+    let metrics = ApiResponse::of(metrics.bearer_auth(key)).await.text;
+    assert!(metrics.contains(r#"route="/counters""#), "{metrics}");
+    assert!(!metrics.contains(r#"status="403""#), "{metrics}");
 }

@@ -196,6 +196,12 @@ pub struct Nodes {
     /// Why a cluster's spends cannot be decided, during an outage.
     #[serde(default)]
     pub why_not_spends: Option<String>,
+    /// Set while too many of the coordinator's spends are slow, or lose their callers.
+    #[serde(default)]
+    pub slow_spends: Option<String>,
+    /// Whether the client's API key may not read all tenants.
+    #[serde(default)]
+    pub tenants_hidden: bool,
     /// The latest horizon of any counter (RFC 3339, UTC), if readings have expired.
     #[serde(default)]
     pub expired_before: Option<String>,

@@ -18,6 +18,7 @@ use crate::history::Live;
 use crate::json::to_json;
 use crate::request::grant::Grant;
 use crate::response::{Whole, whole};
+use crate::slow_spends::RecentSpends;
 use crate::usage_reads::UsageReads;
 use headcount_auth::ClusterSecret;
 use headcount_coordinator::spend::{Lock, Spends};
@@ -59,6 +60,7 @@ pub struct App {
     pub(crate) render_metrics: Box<dyn Fn() -> String + Send + Sync>,
     pub(crate) live: Live,
     pub(crate) flagged: Flagged,
+    pub(crate) recent_spends: RecentSpends,
     pub(crate) spends: Arc<Spends<KeyBackend>>,
     /// `None` on a single node.
     pub(crate) forwarding: Option<Forwarding>,
@@ -103,6 +105,7 @@ impl App {
             render_metrics,
             live: Live::default(),
             flagged: Flagged::new(),
+            recent_spends: RecentSpends::new(),
             spends: Arc::default(),
             forwarding: None,
         }

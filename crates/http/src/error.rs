@@ -3,6 +3,7 @@
 //! Invariant: the `type` of a problem never changes, and its `detail` says what to do. After a 503,
 //! a client may resend the same request; no item counts twice.
 
+use std::fmt::Display;
 use std::time::Duration;
 
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
@@ -75,6 +76,9 @@ pub(crate) struct Problem {
     /// Whether an access check rejected the request. Such rejections are logged for operators.
     #[serde(skip)]
     is_refusal: bool,
+    /// Whether the body ended early, as when a caller's deadline has passed.
+    #[serde(skip)]
+    is_cut_off: bool,
 }
 
 /// A subtype of a problem. Distinguishes cases without changing the stable `type`.
@@ -101,6 +105,7 @@ macro_rules! problems {
                     request_id: None,
                     header: None,
                     is_refusal: false,
+                    is_cut_off: false,
                 }
             }
         )*}
@@ -195,6 +200,18 @@ impl Problem {
             is_refusal: true,
             ..self
         }
+    }
+
+    /// The problem of a request whose body ended early.
+    pub(crate) fn cut_off(cause: impl Display) -> Self {
+        Self {
+            is_cut_off: true,
+            ..Self::unreadable_body(format!("The body ended early: {cause}. Resend it."))
+        }
+    }
+
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.is_cut_off
     }
 
     /// Sets the header `WWW-Authenticate` of the response.

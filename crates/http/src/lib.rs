@@ -44,6 +44,7 @@ mod response;
 mod route_table;
 mod routing;
 mod server;
+mod slow_spends;
 mod usage_reads;
 
 pub use app::{App, HttpLimits};

@@ -79,6 +79,8 @@ metrics! {
         "Valid spends by outcome: admitted, repeat, refused, id_used, expired or failed";
     SPEND_SECONDS: Histogram "headcount_spend_duration_seconds" [],
         "Seconds from the arrival of a valid spend to its outcome";
+    SPENDS_ABANDONED: Counter "headcount_spends_abandoned_total" [],
+        "Spends whose caller closed the connection before the outcome, as after its deadline";
     SPENDS_UNAVAILABLE: Gauge "headcount_spends_unavailable" [],
         "Whether this coordinator's spends cannot be decided; `headcount status` says why";
     SPEND_LOCK_HELD: Gauge "headcount_spend_lock_held" [],

@@ -1,7 +1,7 @@
 //! `headcount status`: the state of a service or a cluster on one screen.
 //!
-//! Invariant: it reports success only if posts are accepted, answers are exact, no outage of
-//! spends is known, and every counter is complete.
+//! Invariant: it reports success only if posts are accepted, answers are exact, spends are not
+//! known to fail or to be slow, and every counter is complete.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -62,6 +62,8 @@ struct ClusterStatus {
     spend_lock: Option<SpendLockHolder>,
     #[serde(skip_serializing_if = "Option::is_none")]
     why_not_spends: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    slow_spends: Option<String>,
     /// The horizon, if readings have expired.
     #[serde(skip_serializing_if = "Option::is_none")]
     expired_before: Option<String>,
@@ -82,7 +84,7 @@ struct ClusterStatus {
     last_backup_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     last_backup_ms_ago: Option<u64>,
-    /// `None` if no counter answers, or the coordinator is of an earlier release.
+    /// `None` if no counter answers, the key may not read, or the coordinator is too old.
     #[serde(skip_serializing_if = "Option::is_none")]
     growth: Option<Growth>,
     /// Problems in recent posts. These are client errors, and do not affect health.
@@ -112,11 +114,21 @@ struct CertificateNote {
 
 impl ClusterStatus {
     async fn ask(client: &PublicClient) -> Result<Self, ClientError> {
-        let (writes, reads, nodes, growth, flagged) = tokio::join!(
+        let nodes_and_growth = async {
+            let nodes = client.nodes().await;
+            // The service would log the refusal of a key for metrics.
+            let may_ask = nodes.as_ref().is_ok_and(|nodes| !nodes.tenants_hidden);
+            let growth = if may_ask {
+                client.growth().await.ok()
+            } else {
+                None
+            };
+            (nodes, growth)
+        };
+        let (writes, reads, (nodes, growth), flagged) = tokio::join!(
             client.health(HealthCheck::ReadyForWrites),
             client.health(HealthCheck::ReadyForReads),
-            client.nodes(),
-            client.growth(),
+            nodes_and_growth,
             client.flagged()
         );
         let (why_not_writes, why_not_reads) = (reason(writes)?, reason(reads)?);
@@ -128,6 +140,7 @@ impl ClusterStatus {
             older_format: nodes.older_format,
             spend_lock: nodes.spend_lock,
             why_not_spends: nodes.why_not_spends,
+            slow_spends: nodes.slow_spends,
             expired_before: nodes.expired_before,
             last_backup_ms: nodes.last_backup_ms,
             last_backup_ms_ago: nodes.last_backup_ms.map(|at| now_ms.saturating_sub(at)),
@@ -143,7 +156,7 @@ impl ClusterStatus {
             partitions_down: partitions_down(&counters),
             counters,
             figures: nodes.figures,
-            growth: growth.ok(),
+            growth,
             flagged: flagged.unwrap_or_default(),
         })
     }
@@ -156,8 +169,8 @@ impl ClusterStatus {
                 && counter.warning.is_none()
                 && lag(counter).is_none()
         };
-        let accepts_all =
-            self.writes && self.wrong_clock.is_none() && self.why_not_spends.is_none();
+        let decides_spends = self.why_not_spends.is_none() && self.slow_spends.is_none();
+        let accepts_all = self.writes && self.wrong_clock.is_none() && decides_spends;
         accepts_all && self.reads && self.counters.iter().all(is_well)
     }
 
@@ -193,6 +206,9 @@ impl ClusterStatus {
             let _ = writeln!(text, "decides spends: NO. {why}");
         } else if let Some(SpendLockHolder { name, url, .. }) = &self.spend_lock {
             let _ = writeln!(text, "decides spends: {name} at {url}");
+        }
+        if let Some(why) = &self.slow_spends {
+            let _ = writeln!(text, "answers spends in time: NO. {why}");
         }
         if let Some(horizon) = &self.expired_before {
             let _ = writeln!(text, "readings expired before: {horizon}");
@@ -419,11 +435,12 @@ fn lag(counter: &CounterStatus) -> Option<String> {
     let lag_ms = counter
         .lag_ms
         .filter(|&ms| consumes && ms >= LAG_NOTED_MS)?;
-    Some(format!(
-        "it is {} s behind: it is slower than the posts, or cut off from the broker; check its \
-         disk, CPU and network",
-        lag_ms / 1_000
-    ))
+    let why = if counter.catch_up.is_some() {
+        "it is catching up, and its queue waits while it merges a snapshot"
+    } else {
+        "it is slower than the posts, or cut off from the broker; check its disk, CPU and network"
+    };
+    Some(format!("it is {} s behind: {why}", lag_ms / 1_000))
 }
 
 /// Explains what a joining or leaving replica is waiting for.
@@ -529,6 +546,7 @@ mod tests {
             wrong_clock: None,
             older_format: None,
             spend_lock: None,
+            slow_spends: None,
             why_not_spends: None,
             expired_before: None,
             last_backup_ms: None,
@@ -624,6 +642,8 @@ mod tests {
         assert_eq!(lag(&slow), None);
         slow.lag_ms = Some(LAG_NOTED_MS);
         assert!(lag(&slow).is_some_and(|text| text.starts_with("it is 5 s behind")));
+        slow.catch_up = Some("merges a snapshot of c2".to_owned());
+        assert!(lag(&slow).is_some_and(|text| text.contains("catching up")));
         slow.state = "unreachable".into();
         assert_eq!(lag(&slow), None, "that is another cause");
 

@@ -129,13 +129,13 @@ impl<R: StoreReader> LocalCounter<R> {
         self.progress.set_catch_up(what);
     }
 
-    /// Records that the counter has received `items` items from the counter `peer`. It lacked them
+    /// Records that the counter has received `content` from the counter `peer`. It lacked those keys
     /// because of a loss that its log reported, or because of a hole.
-    pub(crate) fn has_caught_up(&self, peer: &str, items: u64, after_loss: bool) {
+    pub(crate) fn has_caught_up(&self, peer: &str, content: &str, after_loss: bool) {
         let why = self.progress.doubt().filter(|_| after_loss);
         let why = why.map(|(why, _)| why);
         let why = why.unwrap_or_else(|| "batches were missing in its queue".to_owned());
-        let what = format!("received a snapshot of {peer} with {items} items: {why}");
+        let what = format!("received a snapshot of {peer} with {content}: {why}");
         self.progress.set_last_catch_up(what);
     }
 

@@ -561,6 +561,7 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
             }
         }
         decoder.finish().map_err(broken)?;
+        let received = collector.progress();
         self.control.send(Command::Keys(collector.keys)).await?;
         let position = collector.position.unwrap_or_default();
         // Otherwise the peer has lost batches since it reported them.
@@ -571,14 +572,20 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
             position,
             completes,
         };
+        self.tell(format!(
+            "has received a snapshot of {name} with {received}, and merges it; they count when \
+             the merge ends, which may take longer than the transfer"
+        ));
         self.control.send(finish).await?;
         let after_loss = completes.is_some();
-        self.own.has_caught_up(name, collector.items, after_loss);
+        self.own.has_caught_up(name, &received, after_loss);
         telemetry::count(telemetry::SNAPSHOTS_INGESTED, 1);
         let took_ms = started.elapsed().as_millis() as u64;
         tracing::info!(
             peer = name,
             items = collector.items,
+            events = collector.sightings,
+            readings = collector.readings,
             took_ms,
             "snapshot ingested"
         );

@@ -144,8 +144,8 @@ pub(crate) struct SnapshotCollector {
     pub keys: SnapshotKeys,
     waiting: usize,
     pub items: u64,
-    sightings: u64,
-    readings: u64,
+    pub sightings: u64,
+    pub readings: u64,
     /// Voids still to be subtracted from the ids, which arrive later.
     voids: u64,
 }
@@ -156,6 +156,7 @@ impl SnapshotCollector {
     pub(crate) fn progress(&self) -> String {
         let items = counted(self.items, "item");
         match self.sightings {
+            _ if self.readings > 0 && self.items == 0 => counted(self.readings, "reading"),
             _ if self.readings > 0 => format!("{items} and {}", counted(self.readings, "reading")),
             0 => items,
             events => format!("{} and {items}", counted(events, "event")),

@@ -138,9 +138,7 @@ impl Bodies {
                 None => pace.wait(&mut body).await.ok_or_else(|| self.too_slow())?,
             };
             let Some(frame) = frame else { break };
-            let frame = frame.map_err(|error| {
-                Problem::unreadable_body(format!("The body ended early: {error}. Resend it."))
-            })?;
+            let frame = frame.map_err(Problem::cut_off)?;
             let Ok(part) = frame.into_data() else {
                 continue;
             };

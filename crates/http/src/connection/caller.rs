@@ -239,6 +239,11 @@ impl Caller {
         })
     }
 
+    /// Whether the client has closed its side or reset the connection by now.
+    pub(crate) fn has_closed(&self) -> bool {
+        self.closed().now_or_never().is_some()
+    }
+
     /// Resolves once the client has closed its side or reset the connection.
     async fn closed(&self) -> Closed {
         if let Some(connection) = &self.0 {

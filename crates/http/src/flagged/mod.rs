@@ -42,6 +42,10 @@ const BODY: Reason = Reason {
     advice: "The body is not what Content-Type and Content-Encoding declare. Send lines of JSON \
              as application/x-ndjson.",
 };
+const SPEND: Reason = Reason {
+    name: "spend",
+    advice: "A spend is not one reading with valid limits. Its response names the fault.",
+};
 const TOO_LARGE: Reason = Reason {
     name: "too-large",
     advice: "The body is too large, or has too many items. Unless the sender splits it, as \
@@ -65,7 +69,7 @@ impl Flagged {
                 .iter()
                 .for_each(|reason| count_items(outcome, *reason, 0));
         }
-        for reason in [KEY, PARAMETER, BODY, TOO_LARGE] {
+        for reason in [KEY, PARAMETER, BODY, SPEND, TOO_LARGE] {
             count_posts(reason, 0);
         }
         Self(Mutex::default())
@@ -83,6 +87,10 @@ impl Flagged {
     /// Records a post that was rejected with `problem`, unless the error is retryable.
     #[cold]
     pub(crate) fn refused(&self, grant: &Grant, problem: &Problem, findings: &Findings) {
+        if problem.is_cut_off() {
+            // The sender has no acknowledgement, and so knows that it must post again.
+            return;
+        }
         let note = |reason, tally| self.note(grant, Outcome::Refused, reason, None, tally);
         let valid = FlaggedCount::of_items(findings.valid as u64, None);
         match (problem.status(), problem.kind_and_detail().0.as_str()) {
@@ -95,6 +103,22 @@ impl Flagged {
             (400 | 415 | 422, _) => note(BODY, FlaggedCount::of_post()),
             (413, _) => note(TOO_LARGE, FlaggedCount::of_post()),
             _ => {}
+        }
+    }
+
+    /// Does the same as [`Self::refused`] for a spend, whose limits may be at fault.
+    #[cold]
+    pub(crate) fn refused_spend(&self, grant: &Grant, problem: &Problem, findings: &Findings) {
+        if problem.status() == 422 && findings.invalid.is_empty() {
+            self.note(
+                grant,
+                Outcome::Refused,
+                SPEND,
+                None,
+                FlaggedCount::of_post(),
+            );
+        } else {
+            self.refused(grant, problem, findings);
         }
     }
 

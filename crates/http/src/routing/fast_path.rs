@@ -144,7 +144,7 @@ impl PlainHandler for FastPath {
             let answer = post.answer_buffered(query, headers, body).await;
             answer.map_err(IntoResponse::into_response)
         } else if fast == Fast::Spend {
-            let spend = SpendRequest { app, grant };
+            let spend = SpendRequest { app, grant, caller };
             let answer = spend.answer_buffered(query, headers, body).await;
             answer.map_err(IntoResponse::into_response)
         } else {

@@ -14,6 +14,7 @@ use crate::api::openapi_types::KeyProblems;
 use crate::app::App;
 use crate::connection::tls::Certificate;
 use crate::error::utc_or_null;
+use crate::request::grant::Grant;
 use crate::response::{Whole, json};
 use headcount_coordinator::{CounterInfo, Moving};
 use headcount_model::Horizon;
@@ -60,6 +61,15 @@ pub(crate) struct CountersAnswer {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     why_not_spends: Option<String>,
+    /// Present while over 5 % of this node's spends in the last minute, and at least ten, took more
+    /// than a second or lost their caller.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    slow_spends: Option<String>,
+    /// `true` if the request's API key may not read all tenants; otherwise absent.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    tenants_hidden: bool,
 }
 
 /// The coordinator that decides a cluster's spends.
@@ -319,7 +329,7 @@ pub(crate) struct PositionAnswer {
         KeyProblems,
     ),
 )]
-pub(crate) async fn get_counters(State(app): State<Arc<App>>) -> Whole {
+pub(crate) async fn get_counters(State(app): State<Arc<App>>, grant: Grant) -> Whole {
     let counters = app.coordinator.counters().await;
     let answer = |counter| CounterAnswer {
         caveat: app.caveat.map(str::to_owned),
@@ -341,6 +351,8 @@ pub(crate) async fn get_counters(State(app): State<Arc<App>>) -> Whole {
             url: holder.url,
         }),
         why_not_spends: app.spends.outage(),
+        slow_spends: app.recent_spends.why_slow(),
+        tenants_hidden: !grant.may_read() || grant.restricted().is_some(),
         counters: counters.into_iter().map(answer).collect(),
         certificate_expires_ms: app.certificate.as_ref().and_then(Certificate::expires_ms),
     })

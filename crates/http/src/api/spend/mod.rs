@@ -11,7 +11,7 @@ mod response;
 mod schema;
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use axum::body::Body;
 use axum::extract::State;
@@ -30,6 +30,7 @@ use super::ids::usage::key_name;
 use super::openapi_types::{ExpiredPeriod, HeldParam, KeyProblems};
 use crate::app::{App, KeyBackend};
 use crate::body::media;
+use crate::connection::caller::Caller;
 use crate::error::{PROBLEM_JSON, Problem};
 use crate::request::grant::{Grant, unauthorized};
 use crate::request::held_tokens::HeldTokens;
@@ -82,6 +83,7 @@ pub(super) fn route() -> UtoipaMethodRouter<Arc<App>> {
 )]
 async fn post_spend(
     State(app): State<Arc<App>>,
+    caller: Caller,
     grant: Grant,
     query: QueryParams,
     headers: HeaderMap,
@@ -90,6 +92,7 @@ async fn post_spend(
     let request = SpendRequest {
         app: &app,
         grant: &grant,
+        caller: &caller,
     };
     request.check_head(&query, &headers)?;
     let spend = {
@@ -105,6 +108,7 @@ async fn post_spend(
 pub(crate) struct SpendRequest<'a> {
     pub(crate) app: &'a Arc<App>,
     pub(crate) grant: &'a Grant,
+    pub(crate) caller: &'a Caller,
 }
 
 impl SpendRequest<'_> {
@@ -142,21 +146,32 @@ impl SpendRequest<'_> {
 
     /// Records for `GET /flagged` why a body was not parsed.
     fn flag(self, problem: Problem) -> Problem {
+        if problem.is_cut_off() {
+            self.note_end(Duration::ZERO, true);
+        }
         let findings = Findings::default();
         self.app.flagged.refused(self.grant, &problem, &findings);
         problem
     }
 
+    /// Records for the alert and for `headcount status` whether the spend was answered in time.
+    fn note_end(self, took: Duration, is_abandoned: bool) {
+        self.app.recent_spends.note(took, is_abandoned);
+        if is_abandoned {
+            outcomes::record_abandoned();
+        }
+    }
+
     /// Parses the body, and records its errors for `GET /flagged`.
     fn parse(self, body: &[u8]) -> Result<Spend, Problem> {
-        let Self { app, grant } = self;
+        let Self { app, grant, .. } = self;
         let mut findings = Findings::default();
         body::parse(app, grant, body, &mut findings)
-            .inspect_err(|problem| app.flagged.refused(grant, problem, &findings))
+            .inspect_err(|problem| app.flagged.refused_spend(grant, problem, &findings))
     }
 
     async fn decide(self, spend: Spend, headers: &HeaderMap) -> Result<Bytes, Failure> {
-        let Self { app, grant } = self;
+        let Self { app, grant, .. } = self;
         // The key may have been revoked while the body arrived.
         if !grant.is_valid(&app.keys) {
             return Err(unauthorized().into());
@@ -174,7 +189,9 @@ impl SpendRequest<'_> {
         if app.is_erased(tenant.as_str()).await {
             decided = Err(erased());
         }
-        outcomes::record(&decided, began.elapsed());
+        let took = began.elapsed();
+        outcomes::record(&decided, took);
+        self.note_end(took, self.caller.has_closed());
         response::render(decided?, HeldTokens::of(headers))
     }
 }

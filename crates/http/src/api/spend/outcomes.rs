@@ -11,7 +11,7 @@ use crate::error::Problem;
 use headcount_coordinator::spend::{Decided, Verdict};
 use headcount_telemetry as telemetry;
 
-/// A counter for each value of the label `outcome`.
+/// A counter for each value of the label `outcome`, and one for abandoned spends.
 pub(super) struct Outcomes {
     admitted: Counter,
     repeat: Counter,
@@ -19,6 +19,8 @@ pub(super) struct Outcomes {
     id_used: Counter,
     expired: Counter,
     failed: Counter,
+    /// Counts spends in addition to their outcome.
+    abandoned: Counter,
 }
 
 impl Outcomes {
@@ -29,7 +31,10 @@ impl Outcomes {
             counter.increment(0);
             counter
         };
+        let abandoned = metrics::counter!(telemetry::SPENDS_ABANDONED);
+        abandoned.increment(0);
         Self {
+            abandoned,
             admitted: counter("admitted"),
             repeat: counter("repeat"),
             refused: counter("refused"),
@@ -40,9 +45,15 @@ impl Outcomes {
     }
 }
 
+static OUTCOMES: LazyLock<Outcomes> = LazyLock::new(Outcomes::register);
+
+/// Records that the caller of a spend has left.
+pub(super) fn record_abandoned() {
+    OUTCOMES.abandoned.increment(1);
+}
+
 /// Records a valid spend and its duration.
 pub(super) fn record(decided: &Result<Decided, Problem>, took: Duration) {
-    static OUTCOMES: LazyLock<Outcomes> = LazyLock::new(Outcomes::register);
     static SECONDS: LazyLock<Histogram> =
         LazyLock::new(|| metrics::histogram!(telemetry::SPEND_SECONDS));
     let counter = match decided.as_ref().map(|decided| decided.decision.verdict) {
