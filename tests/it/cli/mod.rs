@@ -17,6 +17,7 @@ pub(crate) mod load_readings;
 pub(crate) mod load_times;
 pub(crate) mod manuals;
 pub(crate) mod meter_hints;
+pub(crate) mod outages;
 pub(crate) mod pid_1;
 pub(crate) mod readings;
 pub(crate) mod refusals;

@@ -135,7 +135,7 @@ fn by_value(entries: &[Value]) -> BTreeMap<String, i64> {
 }
 
 /// Sends a request as it is, and returns the whole response.
-fn exchange(url: &str, line: &str, body: &str) -> String {
+pub(super) fn exchange(url: &str, line: &str, body: &str) -> String {
     // A closing that starts again drops its other connections, perhaps before their requests.
     if line.is_empty() {
         return String::new();
