@@ -1,4 +1,4 @@
-"""Two months of billing, on Headcount or on PostgreSQL: ingest, usage pages, and a closing during spends.
+"""Two months of billing, on Headcount or on PostgreSQL: ingest, usage pages, and routine jobs during spends.
 
 Invariant: a usage page, an invoice line or a limit's total that differs from NumPy's fails the run, so the results of
 both contenders are equal. `cargo xtask bench` runs this; the last line is the result.
@@ -14,9 +14,10 @@ import statistics
 import sys
 import time
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from typing import NamedTuple
 
 import numpy as np
 from billing_headcount import headcount_billing
@@ -45,8 +46,8 @@ READINGS_MIN = 1_000
 CLIENT_SAMPLE_READINGS = 50_000
 PAGE_TENANTS = {"largest": 0, "typical": TENANTS // 2}
 SPENDS_PER_SECOND = 100
-# A short closing is repeated, so that the p99 is of at least 1,000 spends.
-CLOSING_SECONDS_MIN = 10
+# A short job is repeated, so that the p99 is of at least 1,000 spends.
+JOB_SECONDS_MIN = 10
 # Prepared spends. Further ones repeat their contents with new ids.
 SPEND_CONTENTS = 10_000
 WARM_UP_SECONDS = 1
@@ -104,6 +105,13 @@ def measure_pages(contender: Contender, month: Month) -> Figures:
     return figures | {"daily_page_us": page_us(contender.page_from_daily_totals(), PAGE_TENANTS["largest"])}
 
 
+class Job(NamedTuple):
+    """When a run of a job began and ended."""
+
+    start: float
+    end: float
+
+
 class Spender:
     """Spends at a fixed rate. A latency counts from when the spend was due, so it includes any wait for a thread."""
 
@@ -141,6 +149,10 @@ class Spender:
             for sender in senders:
                 sender.result()
 
+    def latencies_us(self, jobs: list[Job]) -> list[float]:
+        """The latencies of the spends that were due during the jobs."""
+        return [1e6 * latency for due, latency in self.latencies if any(start <= due < end for start, end in jobs)]
+
     def tokens(self) -> list[int]:
         totals: Counter[str] = Counter()
         for reading in self.admitted:
@@ -148,28 +160,40 @@ class Spender:
         return [totals[tenant_name(it)] for it in range(TENANTS)]
 
 
-def measure_closing(contender: Contender, expected: list[InvoiceLine]) -> Figures:
-    progress("closing the measured month")
-    # Each closing's start and end.
-    closings: list[tuple[float, float]] = []
+def repeated(run: Callable[[], None], undo: Callable[[], None] = lambda: None) -> list[Job]:
+    jobs: list[Job] = []
+    while sum(end - start for start, end in jobs) < JOB_SECONDS_MIN:
+        if jobs:
+            undo()
+        began = time.perf_counter()
+        run()
+        jobs.append(Job(began, time.perf_counter()))
+    return jobs
+
+
+def measure_jobs(contender: Contender, expected: list[InvoiceLine]) -> Figures:
     check_limits(contender, CURRENT, [0] * TENANTS)
     spender = Spender(contender)
     cpu_began = time.process_time()
     with spender.running():
         time.sleep(WARM_UP_SECONDS)
-        while sum(end - start for start, end in closings) < CLOSING_SECONDS_MIN:
-            if closings:
-                contender.reopen(MEASURED)
-            began = time.perf_counter()
-            contender.close(MEASURED)
-            closings.append((began, time.perf_counter()))
+        progress("closing the measured month")
+        closings = repeated(partial(contender.close, MEASURED), partial(contender.reopen, MEASURED))
+        progress("backing up")
+        backups = repeated(contender.back_up)
+        progress("expiring the previous month")
+        began = time.perf_counter()
+        contender.expire(PREVIOUS)
+        # An expiry cannot be repeated. The spends that follow a short one show what it has left behind.
+        time.sleep(max(0, began + JOB_SECONDS_MIN - time.perf_counter()))
+        expiry = Job(began, time.perf_counter())
     cpu_seconds = time.process_time() - cpu_began
     # Checking meanwhile would delay the threads that spend.
     check_invoice(contender, expected)
     expect("a spend above its limit is admitted", contender.spend(spender.contents[0]._replace(id="over"), 0), False)
     check_limits(contender, CURRENT, spender.tokens())
-    during = [latency for due, latency in spender.latencies if any(start <= due < end for start, end in closings)]
-    p50, p99, longest = (1e6 * np.percentile(during, [50, 99, 100])).tolist()
+    during = spender.latencies_us(closings)
+    p50, p99, longest = np.percentile(during, [50, 99, 100]).tolist()
     return {
         "closing_seconds": statistics.median(end - start for start, end in closings),
         "closings": len(closings),
@@ -177,6 +201,8 @@ def measure_closing(contender: Contender, expected: list[InvoiceLine]) -> Figure
         "spend_p50_us": p50,
         "spend_p99_us": p99,
         "spend_max_us": longest,
+        "backup_spend_p99_us": float(np.percentile(spender.latencies_us(backups), 99)),
+        "expiry_spend_p99_us": float(np.percentile(spender.latencies_us([expiry]), 99)),
         "spend_cpu_us": 1e6 * cpu_seconds / len(spender.latencies),
     }
 
@@ -202,7 +228,7 @@ def measure(contender: Contender, count: int) -> Figures:
     adjustments, totals = previous.close(), measured.close()
     # A collection over the harness's objects would count as a spend's latency.
     gc.freeze()
-    figures |= measure_closing(contender, adjustments + totals)
+    figures |= measure_jobs(contender, adjustments + totals)
     books_bytes = contender.books_bytes()
     figures |= {"disk_bytes": data_bytes + books_bytes, "books_bytes": books_bytes}
     figures |= measure_client(contender, min(count, CLIENT_SAMPLE_READINGS))

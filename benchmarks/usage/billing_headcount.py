@@ -34,6 +34,7 @@ from year import MONTH, START
 
 CLIENT_SOURCE = Path(__file__).resolve().parents[2] / "clients/python/src"
 BOOKS = Path("books")
+BACKUP = Path("backup")
 
 
 def directory_bytes(directory: Path) -> int:
@@ -92,11 +93,15 @@ class HeadcountBilling:
         values, dimensions = {"input_tokens": tokens, "cost": cost}, {"model": model, "region": region, "user": user}
         return bool(self.client.spend(tenant, id, values, time, dimensions, limits=limits))
 
+    def run(self, *arguments: str) -> None:
+        environment = os.environ | {"HEADCOUNT_URL": url(self.service.port), "HEADCOUNT_KEY": self.key}
+        subprocess.run([self.program, *arguments], env=environment, stdout=subprocess.DEVNULL, check=True)
+
     def close(self, month: int) -> None:
-        command = [self.program, "close", str(BOOKS), "--url", url(self.service.port), "--json", "--by=model"]
+        command = ["close", str(BOOKS), "--json", "--by=model"]
         command += [f"--meter={it}" for it in ("input_tokens", "cost", DISTINCT_USERS)]
         command += [f"--from={START + month * MONTH}", f"--to={START + (month + 1) * MONTH}"]
-        subprocess.run(command, env=os.environ | {"HEADCOUNT_KEY": self.key}, stdout=subprocess.DEVNULL, check=True)
+        self.run(*command)
 
     def invoice_lines(self) -> list[InvoiceLine]:
         rows = map(json.loads, max(BOOKS.glob("*/totals.ndjson")).read_text().splitlines())
@@ -117,10 +122,17 @@ class HeadcountBilling:
         (closing,) = BOOKS.glob(f"{month_start(month + 1).date()}T*")
         shutil.rmtree(closing)
 
+    def back_up(self) -> None:
+        shutil.rmtree(BACKUP, ignore_errors=True)
+        self.run("backup", f"--to={BACKUP}")
+
+    def expire(self, month: int) -> None:
+        self.run("expire", f"--before={month_start(month + 1).isoformat()}", "--allow-most", "--yes")
+
 
 @contextlib.contextmanager
 def headcount_billing(program: str) -> Iterator[HeadcountBilling]:
-    authorization = add_key(program)
+    authorization = add_key(program, "delete")
     with serve(program) as service:
         authorize(service, authorization)
         contender = HeadcountBilling(program, service, authorization.removeprefix("Bearer "))

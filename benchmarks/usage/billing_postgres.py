@@ -7,6 +7,8 @@ import contextlib
 import importlib
 import os
 import queue
+import shutil
+import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -24,7 +26,7 @@ from billing_workload import (
     month_start,
     tenant_name,
 )
-from meters import ndjson, psql
+from meters import ndjson, postgres_programs, psql
 from spends import PEERS
 from usage import CONNECTIONS, DAY, seconds
 from year import START
@@ -41,6 +43,7 @@ BATCH_COLUMNS = {
     "region": "text",
     "user_id": "text",
 }
+BACKUP = Path("backup")
 SQL = {path.stem.removeprefix("billing-"): path.read_text() for path in PEERS.glob("billing-*.sql")}
 
 
@@ -173,6 +176,16 @@ class PostgresBilling:
     def reopen(self, month: int) -> None:
         self.session.execute("delete from invoice_lines where closing = %s", [month_start(month + 1)])
         self.session.execute("vacuum invoice_lines")
+
+    def back_up(self) -> None:
+        """At the default rate of `headcount backup`."""
+        shutil.rmtree(BACKUP, ignore_errors=True)
+        command = [str(postgres_programs() / "pg_basebackup"), f"--host={Path.cwd()}", "--username=postgres"]
+        subprocess.run([*command, f"--pgdata={BACKUP}", "--checkpoint=fast", "--max-rate=16M"], check=True)
+
+    def expire(self, month: int) -> None:
+        self.session.execute("delete from readings where time < %s", [month_start(month + 1)])
+        self.session.execute("vacuum readings")
 
 
 @contextlib.contextmanager

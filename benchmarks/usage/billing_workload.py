@@ -175,3 +175,9 @@ class Contender(Protocol):
 
     def reopen(self, month: int) -> None:
         """Deletes the month's closing, which is the latest."""
+
+    def back_up(self) -> None:
+        """Writes a whole backup to the same disk, in place of any earlier one."""
+
+    def expire(self, month: int) -> None:
+        """Deletes the readings of the month, which is the earliest, and removes them from the files."""

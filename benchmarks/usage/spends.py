@@ -238,10 +238,11 @@ def measure_headcount(service: Headcount, ledger: Ledger, workload: Workload, se
     return figures(count / took, measured.latencies_us) | {"generator_cpu_us": 1e6 * cpu / count}
 
 
-def add_key(program: str) -> str:
+def add_key(program: str, *more_scopes: str) -> str:
     """Creates the key where a single node looks for keys. Returns the value of `Authorization`."""
     Path("data").mkdir()
     command = [program, "key", "add", "bench", "--scope=read", "--scope=write", "--scope=metrics", "--data-dir=data"]
+    command += [f"--scope={it}" for it in more_scopes]
     return f"Bearer {subprocess.check_output(command, text=True).strip()}"
 
 

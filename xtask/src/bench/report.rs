@@ -73,7 +73,7 @@ fn grouped(value: f64) -> String {
 }
 
 /// Each column's heading and its candidate fields. A cell shows the first field that a result has.
-const COLUMNS: [(&str, &[&str]); 97] = [
+const COLUMNS: [(&str, &[&str]); 99] = [
     ("items/s", &["items_per_s"]),
     ("first tenth", &["part_items_per_s/0"]),
     ("last tenth", &["part_items_per_s/9"]),
@@ -131,6 +131,8 @@ const COLUMNS: [(&str, &[&str]); 97] = [
     ("p50 µs of spends meanwhile", &["spend_p50_us"]),
     ("their p99 µs", &["spend_p99_us"]),
     ("their max µs", &["spend_max_us"]),
+    ("p99 µs of spends during a backup", &["backup_spend_p99_us"]),
+    ("during an expiry", &["expiry_spend_p99_us"]),
     ("MB of closings", &["books_bytes"]),
     ("spends/s, largest tenant", &["largest/spends_per_s"]),
     ("their p99 µs", &["largest/p99_us"]),
