@@ -44,6 +44,7 @@ mod testkit;
 #[path = "../common/texts.rs"]
 mod texts;
 mod waiting;
+mod year;
 
 use headcount_testkit::cluster::{ending, invariant_checker};
 use headcount_testkit::{
