@@ -18,7 +18,7 @@ mod serve;
 pub(crate) mod signals;
 mod system;
 
-pub(crate) use backup::client::attempt_backup;
+pub(crate) use backup::client::{Cause, attempt_backup};
 pub use backup::client::{back_up, back_up_all, back_up_to};
 pub(crate) use backup::repair::FoundBackup;
 pub use backup::restore::{restore, restore_for, restore_from};
@@ -32,6 +32,7 @@ pub(crate) use data_dir::stores::lost_readings;
 pub use data_dir::stores::{salvage, verify};
 pub use headcount_cluster::partitions::replica_names;
 pub use headcount_log_amqp::SealOptions;
+pub(crate) use headcount_runtime::writeback::SyncingWriter;
 pub use headcount_store::disk::BackupSummary;
 pub(crate) use headcount_store::disk::Salvaged;
 pub use headcount_store::verify::Recount;

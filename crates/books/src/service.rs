@@ -131,7 +131,8 @@ impl Service {
     ) -> Result<Self, Error> {
         let options = headcount_client::Options {
             key: Some(key.to_owned()),
-            retry_for,
+            // `retried` reports the wait.
+            retry_for: Duration::ZERO,
             strong: true,
             ..Default::default()
         };
@@ -225,6 +226,20 @@ impl Service {
         }
     }
 
+    /// Does the same as [`Self::retried`] for a read whose answer may be inexact.
+    async fn retried_read<T, F>(&self, read: impl Fn() -> F) -> Result<T, ReadError<T>>
+    where
+        F: Future<Output = Result<T, ReadError<T>>>,
+    {
+        let answered = self.retried(|| async {
+            match read().await {
+                Err(ReadError::Request(error)) => Err(error),
+                answered => Ok(answered),
+            }
+        });
+        answered.await.map_err(ReadError::Request)?
+    }
+
     /// Reads the tenants' meters and dimensions. On release 0.5, falls back to one request for each
     /// `known` tenant.
     pub(crate) async fn names(
@@ -234,17 +249,15 @@ impl Service {
     ) -> Result<Names, Error> {
         let mut names = Names::default();
         if let Tenants::Prefix(prefix) = tenants {
-            let read = async || match self.pages.all_meters(prefix).await {
-                Err(ReadError::Request(error)) => Err(error),
-                answered => Ok(answered),
-            };
-            match self.retried(read).await {
-                Err(error) if is_unsupported(&error) => names.lacks_unbilled_tenants = true,
-                read => return names.add(read?).map(|()| names),
+            match self.retried_read(|| self.pages.all_meters(prefix)).await {
+                Err(ReadError::Request(error)) if is_unsupported(&error) => {
+                    names.lacks_unbilled_tenants = true;
+                }
+                read => return names.add(read).map(|()| names),
             }
         }
         let mut reads = stream::iter(known)
-            .map(|tenant| self.client.meters(tenant))
+            .map(|tenant| self.retried_read(|| self.client.meters(tenant)))
             .buffer_unordered(PARALLEL_MAX);
         while let Some(read) = reads.next().await {
             names.add(read)?;
@@ -291,7 +304,8 @@ impl Service {
                 found => return Ok(found?),
             }
         }
-        let reads = stream::iter(ids).map(|id| self.client.lookup_reading(tenant, id));
+        let reads = stream::iter(ids)
+            .map(|id| self.retried_read(|| self.client.lookup_reading(tenant, id)));
         Ok(reads.buffered(PARALLEL_MAX).try_collect().await?)
     }
 }

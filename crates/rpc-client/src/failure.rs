@@ -54,7 +54,9 @@ impl From<RequestFailure> for QueryError {
 pub fn is_outage(error: &ClientError) -> bool {
     match error {
         ClientError::Coordinator(why) => {
-            let is_lasting = why.starts_with("HTTP status 4") || why.contains("secret");
+            // A store that lacks items, or has a full disk, refuses a backup with 503.
+            let is_refused = why.starts_with("HTTP status 4") || why.contains("No backup was made");
+            let is_lasting = is_refused || why.contains("secret");
             !is_lasting || why.starts_with("HTTP status 408") || why.starts_with("HTTP status 429")
         }
         ClientError::NoAnswer(why) => *why == QueryError::Busy.to_string(),

@@ -14,7 +14,7 @@ use crate::cli::output::print::{print, print_error, print_json, write_output};
 use crate::cli::output::progress::Progress;
 use crate::cli::{BackupArgs, RestoreArgs};
 pub(crate) use crate::node::date;
-use crate::node::{self, BackupSummary, Copied, CopyError};
+use crate::node::{self, BackupSummary, Cause, Copied, CopyError};
 use headcount_calendar::UtcTime;
 use headcount_client::ClientError;
 use headcount_model::Horizon;
@@ -23,8 +23,8 @@ use headcount_model::plural::counted;
 /// The path argument that selects standard input or standard output.
 const STREAM: &str = "-";
 
-/// How often a transfer may break and still get the whole time for retries.
-const OUTAGES_MAX: usize = 10;
+/// How often a transfer may break. It also breaks, each time, if the node's files are damaged.
+const BROKEN_TRANSFERS_MAX: usize = 3;
 
 /// The summary in JSON.
 #[derive(Serialize)]
@@ -157,22 +157,20 @@ async fn into_directory(
         Path::new(&args.to),
     );
     let secret = args.secret.cluster_secret_file.as_ref();
-    let (mut outage, mut outages_left) = (None, OUTAGES_MAX);
+    let (mut outage, mut broken_transfers) = (None, 0);
     loop {
-        let mut has_received = false;
-        let received = |bytes| {
-            has_received = true;
-            show_received(progress, bytes);
-        };
+        let received = |bytes| show_received(progress, bytes);
         let attempt = node::attempt_backup(from, secret, args.rate, to, outage.is_some(), received);
         let error = match attempt.await {
             Ok(copied) => return Ok(copied),
-            Err(failed) if failed.is_outage => failed.error,
-            Err(failed) => return Err(failed.error),
+            Err((error, Cause::Outage)) => error,
+            Err((error, Cause::BrokenTransfer)) if broken_transfers < BROKEN_TRANSFERS_MAX => {
+                // The service has worked since the last outage, so this is a new one.
+                (outage, broken_transfers) = (None, broken_transfers + 1);
+                error
+            }
+            Err((error, _)) => return Err(error),
         };
-        if has_received && outages_left > 0 {
-            (outage, outages_left) = (None, outages_left - 1);
-        }
         let tell = |_: &str| {
             let text = format!("retrying for up to {:?}, because {error}", retry.limit());
             progress.suspend(|| warn(&text, args.json));

@@ -8,10 +8,10 @@ use std::io::{self, ErrorKind, Write};
 use std::os::fd::AsFd;
 use std::sync::LazyLock;
 
-use headcount_runtime::writeback::SyncingWriter;
 use parking_lot::Mutex;
 use serde::Serialize;
 
+use crate::node::SyncingWriter;
 use crate::telemetry::terminal::shown_on;
 
 /// Moves the cursor to the top and clears the screen.

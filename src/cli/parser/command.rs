@@ -25,6 +25,9 @@ use crate::cli::taking_back::{EraseArgs, ExpireArgs, PurgeArgs, VoidArgs};
 use crate::cli::usage::{CohortsArgs, UsageArgs};
 use crate::config::{CoordinatorArgs, CounterArgs, InvalidSetting, ServeArgs, StoreArgs};
 
+const BACKUP_RETRY_HELP: &str = "How long a backup into a directory waits if the service fails \
+    after the backup has begun. auto is 5min";
+
 const EXAMPLES: &str = "\
 Start a single node on this machine:
   headcount serve
@@ -449,7 +452,7 @@ Back up the service on this machine; run it again to update the backup:
 
 Keep each backup as one file:
   headcount backup --to - > new.backup && mv new.backup headcount.backup")]
-    #[command(arg(of_long_command(Arg::new(RetryArgs::ID))))]
+    #[command(arg(of_long_command(Arg::new(RetryArgs::ID)).help(BACKUP_RETRY_HELP)))]
     Backup(BackupArgs),
     /// Create a data directory from a backup.
     ///

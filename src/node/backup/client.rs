@@ -8,11 +8,12 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::cut::{Cut, REPEATS_MAX, to_repeat};
@@ -28,7 +29,9 @@ use headcount_cluster::partitions::place;
 use headcount_model::{CounterName, Division, Origin, Partition, Partitioning};
 use headcount_rpc::messages::{BackupPlan, BackupRequest, PlannedStore};
 use headcount_rpc::{QueryError, SnapshotStream};
-use headcount_rpc_client::{find_backup_plan, report_backup, request_backup, request_backup_plan};
+use headcount_rpc_client::{
+    find_backup_plan, is_outage, report_backup, request_backup, request_backup_plan,
+};
 use headcount_store::disk::{
     BackupCheck, BackupDir, BackupError, BackupLabel, BackupSummary, DiskOptions,
 };
@@ -77,22 +80,36 @@ struct Run<'a> {
     division: Option<Division>,
     /// Whether an earlier attempt was interrupted. The service may then still be recovering.
     is_retry: bool,
-    /// Whether a partition has failed for a reason that waiting does not cure.
-    has_lasting_failure: AtomicBool,
+    /// The worst cause for which a partition has failed.
+    cause: Mutex<Cause>,
 }
 
-/// Why an attempt at a backup has failed.
-pub(crate) struct FailedAttempt {
-    pub(crate) error: CopyError,
-    /// Whether the service failed after the backup had begun, so that another attempt may succeed.
-    pub(crate) is_outage: bool,
+/// Why an attempt at a backup has failed, from the most to the least curable by waiting.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Cause {
+    /// The service became unavailable after the backup had begun.
+    Outage,
+    /// A transfer ended early. That is an outage, or damage that the node found in its files.
+    BrokenTransfer,
+    Lasting,
 }
 
-fn is_outage(error: &CopyError) -> bool {
-    match error {
-        CopyError::Client(error) => headcount_rpc_client::is_outage(error),
-        CopyError::Interrupted(error) => matches!(error, QueryError::Unreachable(_)),
-        _ => false,
+impl Cause {
+    fn of(error: &CopyError) -> Self {
+        match error {
+            CopyError::Client(error) if is_outage(error) => Self::Outage,
+            CopyError::Interrupted(QueryError::Unreachable(_)) => Self::BrokenTransfer,
+            _ => Self::Lasting,
+        }
+    }
+
+    /// The cause of a service without a complete replica, which is normal after an outage.
+    fn of_unready(is_retry: bool) -> Self {
+        if is_retry {
+            Self::Outage
+        } else {
+            Self::Lasting
+        }
     }
 }
 
@@ -157,7 +174,7 @@ impl<'a> Run<'a> {
             plan,
             division,
             is_retry: false,
-            has_lasting_failure: AtomicBool::new(false),
+            cause: Mutex::new(Cause::Outage),
         })
     }
 
@@ -370,13 +387,13 @@ impl<'a> Run<'a> {
         };
         let (mut replicas, mut errors) = (self.replicas(part.0), Vec::new());
         if replicas.is_empty() {
-            self.note_failure(self.is_retry);
+            self.note_failure(Cause::of_unready(self.is_retry));
             return Err(failed(
                 &"no replica is complete; headcount status tells why",
             ));
         }
         let before = BackupDir::label(&set::dir_to_read(set, part)).map_err(|error| {
-            self.note_failure(false);
+            self.note_failure(Cause::Lasting);
             failed(&error)
         })?;
         replicas.sort_by_key(|replica| {
@@ -384,26 +401,27 @@ impl<'a> Run<'a> {
                 .as_ref()
                 .is_none_or(|label| label.counter != replica.counter)
         });
-        let (mut is_fork, mut are_outages) = (false, true);
+        let (mut is_fork, mut cause) = (false, Cause::Outage);
         for replica in replicas {
             match self.replica(replica, set, part, progress).await {
                 Ok(received) => return Ok(received),
                 Err(error) => {
                     is_fork |= matches!(error, CopyError::Backup(BackupError::Forked { .. }));
-                    are_outages &= is_outage(&error);
+                    cause = cause.max(Cause::of(&error));
                     errors.push(format!("{}: {error}", replica.counter));
                 }
             }
         }
-        self.note_failure(are_outages);
+        self.note_failure(cause);
         Err(Failure {
             is_fork,
             ..failed(&errors.join("; "))
         })
     }
 
-    fn note_failure(&self, is_outage: bool) {
-        (self.has_lasting_failure).fetch_or(!is_outage, Ordering::Relaxed);
+    fn note_failure(&self, cause: Cause) {
+        let mut worst = self.cause.lock();
+        *worst = cause.max(*worst);
     }
 
     async fn replica(
@@ -498,7 +516,7 @@ pub async fn back_up_all(
     progress: impl FnMut(u64),
 ) -> Result<Copied, CopyError> {
     let attempt = attempt_backup(from, secret, bytes_per_s, to, false, progress).await;
-    attempt.map_err(|failed| failed.error)
+    attempt.map_err(|(error, _)| error)
 }
 
 /// Does the same as [`back_up_all`], and tells whether to try again. `is_retry` is whether an
@@ -510,22 +528,21 @@ pub(crate) async fn attempt_backup(
     to: &Path,
     is_retry: bool,
     progress: impl FnMut(u64),
-) -> Result<Copied, FailedAttempt> {
-    let failed = |error, is_outage| FailedAttempt { error, is_outage };
+) -> Result<Copied, (CopyError, Cause)> {
     refuse_file(to, "--to, or write one file with --to - > FILE")
-        .map_err(|error| failed(error.into(), false))?;
+        .map_err(|error| (error.into(), Cause::Lasting))?;
     let planned = Run::plan(url, secret, bytes_per_s).await;
-    let mut run = planned.map_err(|error| {
-        let is_unready = matches!(error, CopyError::Input { .. }) || is_outage(&error);
-        failed(error, is_retry && is_unready)
+    let mut run = planned.map_err(|error| match error {
+        CopyError::Client(ref refused) if !is_outage(refused) => (error, Cause::Lasting),
+        _ => (error, Cause::of_unready(is_retry)),
     })?;
     run.is_retry = is_retry;
     copy(&run, counter, to, progress).await.map_err(|error| {
-        let is_outage = match &error {
-            CopyError::Partly(_) => !run.has_lasting_failure.load(Ordering::Relaxed),
-            error => is_outage(error),
+        let cause = match &error {
+            CopyError::Partly(_) => *run.cause.lock(),
+            error => Cause::of(error),
         };
-        failed(error, is_outage)
+        (error, cause)
     })
 }
 

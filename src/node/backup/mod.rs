@@ -84,7 +84,7 @@ pub enum CopyError {
     #[error(transparent)]
     Client(#[from] ClientError),
     /// The node stopped sending.
-    #[error("the backup ended early: {0}; run the command again")]
+    #[error("the backup ended early: {0}; see the node's log, then run the command again")]
     Interrupted(#[from] QueryError),
     /// What was received can't be used or written.
     #[error(transparent)]
