@@ -239,9 +239,9 @@ fn wrong_balances(flags: &[&str]) -> Vec<usize> {
 
 #[test]
 fn with_one_partition_no_balance_ever_changes_although_bodies_are_halved() {
-    let wrong = wrong_balances(&["--body-bytes-max=16KiB"]);
+    let wrong = wrong_balances(&["--body-bytes-max=4KiB"]);
     assert!(
-        wrong.len() > 5 && wrong.iter().all(|count| *count == 0),
+        wrong.len() > 25 && wrong.iter().all(|count| *count == 0),
         "{wrong:?}"
     );
 }

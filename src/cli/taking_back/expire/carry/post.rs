@@ -18,11 +18,12 @@ use crate::cli::output::print::print_error;
 /// Keeps the URL of a lookup below the 8 KiB that many proxies allow.
 const LOOKUP_IDS_MAX: usize = 48;
 const LOOKUPS_AT_ONCE_MAX: usize = 16;
-/// The wallets of an atomic post. A broker with a low limit on messages would split a large post.
-const ATOMIC_WALLETS_MAX: usize = 128;
-/// The wallets that take the steps together. Each is too low from its first step to its last, so
-/// each step must take only one post and one round of lookups.
-const STEPPED_WALLETS_MAX: usize = LOOKUPS_AT_ONCE_MAX;
+/// The wallets that are posted together. In steps, each is too low from its first step to its last,
+/// so a step must take only one post and one round of lookups.
+const WALLETS_MAX: usize = LOOKUPS_AT_ONCE_MAX;
+/// The largest post that is atomic. A coordinator splits what exceeds the broker's
+/// `max_message_size`, which must be at least 16 KiB.
+const ATOMIC_BYTES_MAX: usize = 8 << 10;
 
 /// A half of a pair that is about to be posted.
 struct Half {
@@ -45,6 +46,12 @@ impl Carried<'_> {
             is_stored: change.replaces,
         }
     }
+}
+
+fn body_of(readings: &[Reading]) -> Bytes {
+    // Serializing fails only for maps with keys that are not strings.
+    let line = |reading| serde_json::to_string(reading).unwrap_or_default() + "\n";
+    readings.iter().map(line).collect::<String>().into()
 }
 
 pub(super) struct Poster<'a> {
@@ -77,46 +84,42 @@ impl<'a> Poster<'a> {
     ) -> Result<(), ExpireError> {
         let wallets = changes.chunk_by(|one, next| one.wallet == next.wallet);
         let wallets: Vec<_> = wallets.collect();
-        let mut wallets_max = if self.are_posts_atomic {
-            ATOMIC_WALLETS_MAX
-        } else {
-            STEPPED_WALLETS_MAX
-        };
-        let mut left = &wallets[..];
+        let (mut left, mut wallets_max) = (&wallets[..], WALLETS_MAX);
         while !left.is_empty() {
             let (batch, rest) = left.split_at(wallets_max.min(left.len()));
-            if !self.are_posts_atomic {
+            if self.are_posts_atomic && self.try_at_once(carried, batch).await? {
+                left = rest;
+            } else if self.are_posts_atomic && batch.len() > 1 {
+                wallets_max = batch.len() / 2;
+            } else {
                 self.post_in_steps(carried, batch).await?;
-            } else if let Err(error) = self.post_at_once(carried, batch).await {
-                match error {
-                    ExpireError::Client(error) if error.asks_for_halves() && batch.len() > 1 => {
-                        wallets_max = batch.len() / 2;
-                        continue;
-                    }
-                    // Not even one wallet fits into a request.
-                    ExpireError::Client(error) if error.asks_for_halves() => {
-                        self.post_in_steps(carried, batch).await?;
-                    }
-                    error => return Err(error),
-                }
+                left = rest;
             }
-            left = rest;
         }
         Ok(())
     }
 
-    async fn post_at_once(
+    /// Posts the wallets in one request. Returns `false` if they do not fit into one.
+    async fn try_at_once(
         &mut self,
         carried: Carried<'_>,
         wallets: &[&[Change]],
-    ) -> Result<(), ExpireError> {
+    ) -> Result<bool, ExpireError> {
         let changes = wallets.iter().flat_map(|changes| final_changes(changes));
         let halves: Vec<_> = changes.map(|change| carried.half(change)).collect();
         // If one half were voided or outranked, the other would count alone.
         self.outrank(carried.meter, &halves).await?;
         let readings = self.revised(halves.into_iter().map(|half| half.reading));
-        let all_count = self.send(&readings).await?;
-        self.confirm(carried.meter, readings, all_count).await
+        if body_of(&readings).len() > ATOMIC_BYTES_MAX {
+            return Ok(false);
+        }
+        match self.send(&readings).await {
+            Err(error) if error.asks_for_halves() => Ok(false),
+            sent => self
+                .confirm(carried.meter, readings, sent?)
+                .await
+                .map(|()| true),
+        }
     }
 
     async fn post_in_steps(
@@ -187,10 +190,7 @@ impl<'a> Poster<'a> {
     /// response can't.
     async fn send(&self, readings: &[Reading]) -> Result<bool, ClientError> {
         let Service { client, args, .. } = self.service;
-        // Serializing fails only for maps with keys that are not strings.
-        let line = |reading| serde_json::to_string(reading).unwrap_or_default() + "\n";
-        let body = Bytes::from(readings.iter().map(line).collect::<String>());
-        let mut retry = Retry::new(args.retry);
+        let (body, mut retry) = (body_of(readings), Retry::new(args.retry));
         loop {
             match client.post_readings(body.clone(), false).await {
                 Ok(outcome) if outcome.accepted != readings.len() as u64 => {
