@@ -1,6 +1,6 @@
-//! Serializes responses.
+//! Serializes responses as JSON.
 //!
-//! Invariant: a Tokio worker serializes at most [`SHORT_JSON_BYTES_MAX`] of a response.
+//! Invariant: here a Tokio worker serializes at most [`SHORT_JSON_BYTES_MAX`] of a response.
 
 use std::io;
 

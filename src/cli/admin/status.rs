@@ -436,7 +436,7 @@ fn lag(counter: &CounterStatus) -> Option<String> {
         .lag_ms
         .filter(|&ms| consumes && ms >= LAG_NOTED_MS)?;
     let why = if counter.catch_up.is_some() {
-        "it is catching up, and its queue waits while it merges a snapshot"
+        "it is catching up, which delays its queue"
     } else {
         "it is slower than the posts, or cut off from the broker; check its disk, CPU and network"
     };

@@ -129,8 +129,8 @@ impl<R: StoreReader> LocalCounter<R> {
         self.progress.set_catch_up(what);
     }
 
-    /// Records that the counter has received `content` from the counter `peer`. It lacked those keys
-    /// because of a loss that its log reported, or because of a hole.
+    /// Records that the counter has received `content` from the counter `peer`. It lacked those
+    /// keys because of a loss that its log reported, or because of a hole.
     pub(crate) fn has_caught_up(&self, peer: &str, content: &str, after_loss: bool) {
         let why = self.progress.doubt().filter(|_| after_loss);
         let why = why.map(|(why, _)| why);
