@@ -104,6 +104,8 @@ fn hang_up(node: &Node, path: &str, body: &str, sent_bytes: usize) {
         body.len()
     );
     let mut caller = TcpStream::connect(node.url().replace("http://", "")).expect("connected");
+    // The kernel may pace the FIN. With a linger time, the close waits until it is acknowledged.
+    rustix::net::sockopt::set_socket_linger(&caller, Some(wait::TEST_TIMEOUT)).expect("set");
     let request = head + &body[..sent_bytes];
     caller.write_all(request.as_bytes()).expect("sent");
 }

@@ -9,6 +9,7 @@
 //! connection, and one of the limited slots for waiting reads.
 
 use std::net::IpAddr;
+use std::os::fd::AsFd;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -241,7 +242,10 @@ impl Caller {
 
     /// Whether the client has closed its side or reset the connection by now.
     pub(crate) fn has_closed(&self) -> bool {
-        self.closed().now_or_never().is_some()
+        // Tokio reads a new connection before it has seen any event. So it misses the close of a
+        // client that gave up in the backlog.
+        let is_at_end = |connection: &Arc<Connection>| is_at_end(&connection.write);
+        self.closed().now_or_never().is_some() || self.0.as_ref().is_some_and(is_at_end)
     }
 
     /// Resolves once the client has closed its side or reset the connection.
@@ -350,6 +354,16 @@ impl<S: Sync> FromRequestParts<S> for Caller {
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Self::Rejection> {
         Ok(parts.extensions.get().cloned().unwrap_or_default())
     }
+}
+
+/// Asks the kernel whether the client's last byte has been read.
+fn is_at_end(socket: &headcount_net::WriteHalf) -> bool {
+    let socket = match socket {
+        headcount_net::WriteHalf::Tcp(half) => half.as_ref().as_fd(),
+        headcount_net::WriteHalf::Unix(half) => half.as_ref().as_fd(),
+    };
+    let peeked = rustix::net::recv(socket, &mut [0], rustix::net::RecvFlags::PEEK);
+    matches!(peeked, Ok((0, _)))
 }
 
 /// Resolves once the client has closed its side, or the connection has an error.
