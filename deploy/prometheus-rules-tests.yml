@@ -488,11 +488,11 @@ tests:
   # Three minutes in which 30 % of the spends are slow, or lose their callers.
   - interval: 30s
     input_series:
-      - series: 'headcount_spend_duration_seconds_count{instance="slow"}'
+      - series: 'headcount_spend_duration_seconds_bucket{instance="slow", le="+Inf"}'
         values: '0+100x40'
       - series: 'headcount_spend_duration_seconds_bucket{instance="slow", le="1"}'
         values: '0+100x20 2070+70x5 2520+100x13'
-      - series: 'headcount_spend_duration_seconds_count{instance="first-scans"}'
+      - series: 'headcount_spend_duration_seconds_bucket{instance="first-scans", le="+Inf"}'
         values: '0+2x40'
       - series: 'headcount_spend_duration_seconds_bucket{instance="first-scans", le="1.0"}'
         values: '0x40'

@@ -50,8 +50,8 @@ groups:
       # spends are normal.
       - alert: HeadcountSpendsSlow
         expr: >
-          (rate(headcount_spend_duration_seconds_count[2m]) - ignoring (le) rate(headcount_spend_duration_seconds_bucket{le=~"1|1.0"}[2m])
-            > clamp_min(0.05 * rate(headcount_spend_duration_seconds_count[2m]), 1 / 6))
+          (rate(headcount_spend_duration_seconds_bucket{le="+Inf"}[2m]) - ignoring (le) rate(headcount_spend_duration_seconds_bucket{le=~"1|1.0"}[2m])
+            > ignoring (le) clamp_min(0.05 * rate(headcount_spend_duration_seconds_bucket{le="+Inf"}[2m]), 1 / 6))
           or (rate(headcount_spends_abandoned_total[2m]) > clamp_min(0.05 * sum without (outcome) (rate(headcount_spends_total[2m])), 1 / 6))
         for: 1m
         labels:
