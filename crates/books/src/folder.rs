@@ -5,6 +5,7 @@
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, BufRead, BufReader, BufWriter, ErrorKind, Write};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use data_encoding::HEXLOWER;
@@ -20,7 +21,7 @@ use crate::format::manifest::{Manifest, sha256};
 use crate::format::totals::{self, Total};
 
 pub(crate) const ENTRIES: &str = "entries.ndjson.gz";
-const TOTALS: &str = "totals.ndjson";
+pub(crate) const TOTALS: &str = "totals.ndjson";
 const TOTALS_CSV: &str = "totals.csv";
 pub(crate) const INDEX: &str = "index.ndjson";
 const MANIFEST: &str = "closing.json";
@@ -181,6 +182,7 @@ pub(crate) struct Unfinished {
     entries: BufWriter<SyncingWriter>,
     entries_bytes: u64,
     totals: BufWriter<SyncingWriter>,
+    totals_bytes: u64,
     index: BufWriter<SyncingWriter>,
 }
 
@@ -205,6 +207,7 @@ impl Unfinished {
             entries: create(dir.path(), ENTRIES)?,
             totals: create(dir.path(), TOTALS)?,
             entries_bytes: 0,
+            totals_bytes: 0,
             index: create(dir.path(), INDEX)?,
             folder: folder.map(Path::to_owned),
             dir,
@@ -242,9 +245,10 @@ impl Unfinished {
     /// Appends a tenant's draft.
     pub(crate) fn add(&mut self, draft: Draft) -> Result<(), Error> {
         let dir = self.dir.path();
+        let shifted = |range: &Range<u64>, bytes| range.start + bytes..range.end + bytes;
         for mut record in draft.records {
-            record.block =
-                record.block.start + self.entries_bytes..record.block.end + self.entries_bytes;
+            record.block = shifted(&record.block, self.entries_bytes);
+            record.totals = shifted(&record.totals, self.totals_bytes);
             record.write(&mut self.index).at(&dir.join(INDEX))?;
         }
         // A dry run skips the entries: nothing reads them, and a kill would leave them on disk.
@@ -254,7 +258,7 @@ impl Unfinished {
                 .copy_to(&mut self.entries)
                 .at(&dir.join(ENTRIES))?;
         }
-        draft
+        self.totals_bytes += draft
             .totals
             .copy_to(&mut self.totals)
             .at(&dir.join(TOTALS))?;

@@ -5,8 +5,9 @@
 //! ever rewritten.
 //!
 //! A `survey` compares the service's digests with the `accounts`, which come from each closing's
-//! `index`. For each `tenant` that differs, a `search` finds the periods to list. `diff` matches
-//! the list with what is billed, a `tally` computes the totals, and a `draft` buffers the output.
+//! `index`. For each `tenant` that differs, a `search` finds the periods that have changed, and
+//! each `stretch` in them that must be listed. `diff` matches the list with what is billed, a `tally`
+//! computes the totals, and a `draft` buffers the output.
 
 mod bill;
 mod checks;
@@ -34,10 +35,11 @@ pub fn fuzz(bytes: &[u8]) {
     if let Ok(manifest) = Manifest::decode(bytes) {
         assert_eq!(Manifest::decode(&manifest.encode()), Ok(manifest));
     }
-    if let Ok(line) = format::entries::Line::decode(bytes) {
+    let decode = |json: &[u8]| format::line::Line::decode(&String::from_utf8_lossy(json));
+    if let Ok(line) = decode(bytes) {
         let mut again = Vec::new();
-        line.encode("t", &mut again);
-        assert_eq!(format::entries::Line::decode(&again), Ok(line));
+        line.entry().encode("t", &mut again);
+        assert_eq!(decode(&again), Ok(line));
     }
     if let Ok(record) = serde_json::from_slice::<format::index::Record>(bytes) {
         let mut again = Vec::new();

@@ -64,11 +64,6 @@ impl<'a> Sorter<'a> {
         Ok(())
     }
 
-    /// Removes all records, and returns them in ascending order.
-    pub(crate) fn drain(&mut self) -> io::Result<Sorted> {
-        std::mem::replace(self, Self::new(self.scratch, self.bytes_max)).finish()
-    }
-
     fn sort(&mut self) {
         self.slots
             .sort_unstable_by_key(|(head, bytes)| (*head, &self.arena[bytes.clone()]));

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
 use std::iter::Peekable;
+use std::mem::take;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
@@ -49,8 +50,8 @@ pub(crate) type Balances = BTreeMap<String, Balance>;
 pub(crate) struct Booked {
     pub digests: Digests,
     pub measures: BTreeMap<String, Decimal>,
-    /// The closing number and byte range of each block of entries, oldest first.
-    pub blocks: Vec<(usize, Range<u64>)>,
+    /// Oldest first, and without their voids and measures.
+    pub records: Vec<Record>,
 }
 
 /// What has been billed for each of a tenant's open periods.
@@ -71,34 +72,32 @@ impl Account {
         Ok(account)
     }
 
-    fn add(&mut self, record: Record, open: &Range<usize>) {
-        for hash in &record.unvoided {
-            self.voided.remove(hash);
+    fn add(&mut self, mut record: Record, open: &Range<usize>) {
+        for hash in take(&mut record.unvoided) {
+            self.voided.remove(&hash);
         }
         if open.contains(&record.period) {
-            self.voided.extend(record.voided);
+            self.voided.extend(take(&mut record.voided));
             let booked = self.periods.entry(record.period).or_default();
             booked.digests.add_all(&record.digests);
-            for (charge, value) in record.measures {
+            for (charge, value) in take(&mut record.measures) {
                 let billed = booked.measures.entry(charge).or_default();
                 *billed = *billed + value;
             }
-            booked
-                .blocks
-                .extend((!record.block.is_empty()).then_some((record.closing, record.block)));
+            booked.records.push(record);
         }
     }
 }
 
 fn each_line(
     indexes: &[PathBuf],
-    mut take: impl FnMut(&str, &Path) -> Result<(), Error>,
+    mut visit: impl FnMut(&str, &Path) -> Result<(), Error>,
 ) -> Result<(), Error> {
     let mut line = String::new();
     for path in indexes {
         let mut file = BufReader::new(File::open(path).at(path)?);
         while file.read_line(&mut line).at(path)? > 0 {
-            take(&line, path)?;
+            visit(&line, path)?;
             line.clear();
         }
     }

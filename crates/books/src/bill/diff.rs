@@ -2,11 +2,10 @@
 //!
 //! Invariant: the books and the changes add up to the list, with each id once per meter. Memory
 //! does not grow with the number of entries: one external sort matches them by id, and a second
-//! matches entries without ids by content. The first sort is skipped while no id is billed or
-//! listed twice, as is usual for a new period, until the ids outgrow their memory.
+//! matches entries without ids by content.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::iter::Peekable;
@@ -14,11 +13,8 @@ use std::path::Path;
 
 use headcount_model::{Version, VersionParts};
 
-use crate::format::entries::Line;
+use crate::format::line::{Entry, Line};
 use crate::sort::Sorter;
-
-/// The memory of an id's hash in a set that has just grown.
-const SEEN_ID_BYTES: usize = 20;
 
 /// Where an entry comes from: the service's list, or a line of the books.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,11 +65,11 @@ pub(crate) struct Effect {
 }
 
 impl Effect {
-    const NEW: Self = Self {
+    pub(crate) const NEW: Self = Self {
         sign: 1,
         ..Self::KEPT
     };
-    const KEPT: Self = Self {
+    pub(crate) const KEPT: Self = Self {
         sign: 0,
         is_kept: true,
         doubt: None,
@@ -94,6 +90,10 @@ fn unreadable() -> io::Error {
 }
 
 impl Change {
+    pub(crate) fn entry(&self) -> Entry<'_> {
+        Entry::of(self.id.as_deref(), &self.version)
+    }
+
     /// Adds a change to a sort in which equal content is adjacent, with entries without ids first.
     fn push(sorter: &mut Sorter<'_>, id: &str, version: &str, effect: Effect) -> io::Result<()> {
         let time = VersionParts::of(version)
@@ -123,7 +123,7 @@ impl Change {
 }
 
 /// An entry in the sort by id: a hash of the id, which makes comparisons short; the id and a zero
-/// byte; a sequence number; the origin; and the version.
+/// byte; whether the entry is listed; a sequence number; the origin; and the version.
 struct IdEntry<'a> {
     /// The bytes up to the zero byte, which the entries of one id share.
     key: &'a [u8],
@@ -140,7 +140,7 @@ impl<'a> IdEntry<'a> {
             .to_str()
             .ok()?;
         let (key, rest) = sorted.split_at(NUMBER_BYTES + id.len() + 1);
-        let (origin, version) = rest.get(NUMBER_BYTES..)?.split_first()?;
+        let (origin, version) = rest.get(1 + NUMBER_BYTES..)?.split_first()?;
         Some(Self {
             key,
             id,
@@ -174,8 +174,8 @@ fn was_corrected(entries: &[(Origin, Version)], listed: &Version, meter: &str) -
         && matches!(booked.next_back(), Some((Origin::Corrected, _)))
 }
 
-/// Computes the effects of one id's entries, which must be in the order in which they were added:
-/// the books (oldest first), then the list.
+/// Computes the effects of one id's entries, which must be in this order: the books (oldest
+/// first), then the list.
 fn effects_of(entries: &[(Origin, Version)]) -> Vec<(Version, Effect)> {
     // A version is only ever replaced by a better one, so the last listed version is the winner.
     let mut winners = BTreeMap::new();
@@ -230,15 +230,13 @@ fn effects_of(entries: &[(Origin, Version)]) -> Vec<(Version, Effect)> {
     effects
 }
 
-/// Computes the difference. Add the lines of the books first, then the entries of the list.
+/// Computes the difference. Add the lines of the books oldest first, and the entries of the list
+/// in their order.
 pub(crate) struct Diff<'a> {
     by_id: Sorter<'a>,
     by_content: Sorter<'a>,
     hasher: RandomState,
     sequence: u64,
-    /// The hashes of the ids that have bypassed `by_id`; `None` once that sort is needed.
-    new_ids: Option<HashSet<u64>>,
-    new_ids_max: usize,
 }
 
 impl<'a> Diff<'a> {
@@ -249,8 +247,6 @@ impl<'a> Diff<'a> {
             by_content: Sorter::new(scratch, bytes_max),
             hasher: RandomState::new(),
             sequence: 0,
-            new_ids: Some(HashSet::new()),
-            new_ids_max: bytes_max / SEEN_ID_BYTES,
         }
     }
 
@@ -264,39 +260,12 @@ impl<'a> Diff<'a> {
             };
             return Change::push(&mut self.by_content, "", version, effect);
         };
-        if let Some(new_ids) = &mut self.new_ids {
-            let may_bypass = origin == Origin::Listed && new_ids.len() < self.new_ids_max;
-            if may_bypass && new_ids.insert(self.hasher.hash_one(id)) {
-                return Change::push(&mut self.by_content, id, version, Effect::NEW);
-            }
-            self.end_bypass()?;
-        }
-        self.push_by_id(id, origin, version)
-    }
-
-    /// Moves the entries that have bypassed `by_id` there. Their ids differ, so any order will do.
-    fn end_bypass(&mut self) -> io::Result<()> {
-        if self.new_ids.take().is_none_or(|ids| ids.is_empty()) {
-            return Ok(());
-        }
-        for sorted in self.by_content.drain()? {
-            let sorted = sorted?;
-            let change = Change::read(&sorted).ok_or_else(unreadable)?;
-            match change.id {
-                Some(id) => self.push_by_id(&id, Origin::Listed, change.version.as_str())?,
-                None => self.by_content.push(&[&sorted])?,
-            }
-        }
-        Ok(())
-    }
-
-    fn push_by_id(&mut self, id: &str, origin: Origin, version: &str) -> io::Result<()> {
         self.sequence += 1;
         let [hash, sequence] = [self.hasher.hash_one(id), self.sequence].map(u64::to_be_bytes);
         self.by_id.push(&[
             &hash,
             id.as_bytes(),
-            &[0],
+            &[0, u8::from(origin == Origin::Listed)],
             &sequence,
             &[origin as u8],
             version.as_bytes(),
@@ -428,8 +397,7 @@ mod tests {
             )
         };
         assert_eq!(run(200), run(1 << 20), "on disk and in memory");
-        assert_eq!(run(0), run(200), "with and without the bypass");
-        run(0)
+        run(200)
     }
 
     fn shown(change: &Change) -> String {
@@ -473,19 +441,14 @@ mod tests {
     }
 
     #[test]
-    fn a_repeated_id_is_found_after_any_number_of_new_ids() {
-        for count in 0..15 {
-            let new: Vec<_> = (0..count).map(|at| format!("n{at} 0 {at} a=1")).collect();
-            let mut entries = vec![(Listed, "x 0 5 a=1"), (Listed, "- 0 20 a=1")];
-            entries.extend(new.iter().map(|text| (Listed, text.as_str())));
-            entries.push((Listed, "x 1 30 a=2"));
-            let billed = new
-                .iter()
-                .map(String::as_str)
-                .chain(["- 0 20 a=1", "x 1 30 a=2"]);
-            let expected: Vec<_> = billed.map(|text| format!("+1 {text}")).collect();
-            assert_eq!(diff(&entries), expected);
-        }
+    fn the_books_may_be_added_after_the_list() {
+        let (listed, booked) = ((Listed, "x 0 5 a=1"), [Billed, Corrected]);
+        let [billed, corrected] = booked.map(|origin| (origin, listed.1));
+        assert_eq!(diff(&[listed, billed]), [""; 0]);
+        assert_eq!(
+            diff(&[billed, listed, corrected]),
+            ["+1 x 0 5 a=1 Uncorrected"]
+        );
     }
 
     #[test]

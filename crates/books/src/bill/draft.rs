@@ -1,8 +1,9 @@
 //! Buffers one tenant's part of a closing, which a retry may still discard.
 //!
-//! Invariant: each block of entries has a record for the index, and no block spans two periods.
+//! Invariant: each block of entries has a record for the index, and no block spans two stretches.
 
 use std::io::{self, Write};
+use std::ops::Range;
 use std::path::Path;
 
 use headcount_model::ItemHash;
@@ -10,16 +11,18 @@ use headcount_model::ItemHash;
 use super::accounts::Booked;
 use super::diff::Doubt;
 use super::reservations;
+use super::stretch::{Divider, Stretch};
 use super::tally::Tally;
-use crate::format::entries::{BLOCK_BYTES, Header, Line};
+use crate::format::entries::{BLOCK_BYTES, Header};
 use crate::format::index::Record;
+use crate::format::line::Entry;
 use crate::spool::Spool;
 
 pub(crate) struct Draft {
     pub blocks: Spool,
     /// The totals as NDJSON.
     pub totals: Spool,
-    /// The index records. Their byte ranges are relative to `blocks`.
+    /// The index records. Their byte ranges are relative to `blocks` and `totals`.
     pub records: Vec<Record>,
     /// The results of [`Tally::uncounted`] for all periods.
     pub uncounted: Vec<(String, i64)>,
@@ -38,21 +41,18 @@ impl Draft {
         }
     }
 
-    /// Begins a period of the tenant in the closing with the number `closing`.
-    pub(crate) fn period(
-        &mut self,
-        tenant: &str,
-        closing: usize,
-        period: usize,
-    ) -> PeriodDraft<'_> {
-        let blank = Record {
-            tenant: tenant.to_owned(),
-            closing,
-            period,
-            ..Record::default()
-        };
+    /// Begins a period of the tenant. `blank` names the tenant, the closing and the period.
+    pub(crate) fn period<'a>(
+        &'a mut self,
+        blank: Record,
+        times_ms: &Range<u64>,
+        booked: &'a Booked,
+    ) -> PeriodDraft<'a> {
         PeriodDraft {
             draft: self,
+            booked,
+            divider: Divider::new(times_ms, &booked.records),
+            records: Vec::new(),
             record: blank.clone(),
             blank,
             lines: Vec::new(),
@@ -63,7 +63,11 @@ impl Draft {
 /// Writes the lines of one period into a draft.
 pub(crate) struct PeriodDraft<'a> {
     draft: &'a mut Draft,
+    booked: &'a Booked,
+    divider: Divider,
     blank: Record,
+    /// The records of the blocks that have ended.
+    records: Vec<Record>,
     /// The record and the lines of the open block.
     record: Record,
     lines: Vec<u8>,
@@ -71,12 +75,14 @@ pub(crate) struct PeriodDraft<'a> {
 
 impl PeriodDraft<'_> {
     /// Adds a line. `loss` is the data loss, if any, that the line accepts.
-    pub(crate) fn add(&mut self, line: &Line, loss: Option<Doubt>) -> io::Result<()> {
-        if self.lines.len() >= BLOCK_BYTES {
+    pub(crate) fn add(&mut self, line: &Entry<'_>, loss: Option<Doubt>) -> io::Result<()> {
+        let stretch = Some(self.divider.assign(line.time_ms));
+        if self.lines.len() >= BLOCK_BYTES || stretch != self.record.stretch {
             self.end_block()?;
+            self.record.stretch = stretch;
         }
         line.encode(&self.record.tenant, &mut self.lines);
-        if line.sign > 0 && reservations::is_open(&line.version) {
+        if line.sign > 0 && reservations::is_open(line) {
             self.draft.open_reservations += 1;
         }
         let hash = || line.id.as_deref().map(ItemHash::of_id);
@@ -89,31 +95,74 @@ impl PeriodDraft<'_> {
     }
 
     fn end_block(&mut self) -> io::Result<()> {
-        let mut record = std::mem::replace(&mut self.record, self.blank.clone());
-        if !self.lines.is_empty() {
-            let header = Header {
-                tenant: &record.tenant,
-                period: record.period,
-                has_voids: !record.voided.is_empty(),
-            };
-            let (block, start) = (header.block(&self.lines)?, self.draft.blocks.bytes());
-            self.draft.blocks.write_all(&block)?;
-            record.block = start..start + block.len() as u64;
-            self.lines.clear();
+        if self.lines.is_empty() {
+            return Ok(());
         }
-        self.draft
-            .records
-            .extend((record != self.blank).then_some(record));
+        let mut record = std::mem::replace(&mut self.record, self.blank.clone());
+        let header = Header {
+            tenant: &record.tenant,
+            period: record.period,
+            has_voids: !record.voided.is_empty(),
+        };
+        let (block, start) = (header.block(&self.lines)?, self.draft.blocks.bytes());
+        self.draft.blocks.write_all(&block)?;
+        record.block = start..start + block.len() as u64;
+        self.lines.clear();
+        self.records.push(record);
         Ok(())
     }
 
-    pub(crate) fn finish(mut self, tally: Tally<'_>, booked: &Booked) -> io::Result<()> {
+    /// The last record of the stretch that begins at `start`. Adds one if the stretch has no block.
+    fn record_of(&mut self, start: u64) -> &mut Record {
+        let stretch = Some(start);
+        let found = self
+            .records
+            .iter()
+            .rposition(|record| record.stretch == stretch);
+        let at = found.unwrap_or_else(|| {
+            self.records.push(Record {
+                stretch,
+                ..self.blank.clone()
+            });
+            self.records.len() - 1
+        });
+        &mut self.records[at]
+    }
+
+    /// Records how the digests of a listed stretch have changed. If the period is new, the stretch
+    /// may have been divided meanwhile.
+    pub(crate) fn end_stretch(&mut self, listed: &Stretch, tally: &Tally<'_>) -> io::Result<()> {
+        self.end_block()?;
+        for times_ms in Vec::from_iter(self.divider.within(&listed.times_ms)) {
+            let mut added = tally.digests(&times_ms);
+            if times_ms.start == listed.times_ms.start {
+                added.subtract_all(&listed.digests);
+            }
+            if !added.is_empty() {
+                self.record_of(times_ms.start).digests = added;
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the totals. Each listed stretch must have ended.
+    pub(crate) fn finish(mut self, tally: Tally<'_>) -> io::Result<()> {
         self.draft.uncounted.extend(tally.uncounted());
+        let mut last = self.records.pop().unwrap_or_else(|| self.blank.clone());
         let totals = &mut self.draft.totals;
-        for total in tally.finish(booked, &mut self.record) {
+        let start = totals.bytes();
+        for total in tally.finish(self.booked, &mut last) {
             serde_json::to_writer(&mut *totals, &total)?;
             totals.write_all(b"\n")?;
         }
-        self.end_block()
+        if self.divider.is_divided() && totals.bytes() > start {
+            last.totals = start..totals.bytes();
+        }
+        self.records.extend((last != self.blank).then_some(last));
+        for mut record in self.records {
+            record.stretch.take_if(|_| !self.divider.is_divided());
+            self.draft.records.push(record);
+        }
+        Ok(())
     }
 }

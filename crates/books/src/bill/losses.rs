@@ -10,7 +10,7 @@ use headcount_client::{MeterValue, ReadingLookup};
 use headcount_model::{Decimal, ItemHash, Version};
 
 use super::diff::{Change, Doubt, rank};
-use crate::format::entries::{Line, time_ms};
+use crate::format::line::{Line, time_ms};
 
 /// The id to look up if a billed reading is no longer listed. The reading may have been voided, or
 /// moved to a period that was not listed.
@@ -49,6 +49,11 @@ fn has_successor(billed: &Version, found: &ReadingLookup) -> bool {
     ranks.all(|now| now.is_some_and(|now| now <= rank(billed))) && !is_back(billed, found)
 }
 
+/// Whether the id is among those that the books have refunded as `voided`.
+pub(crate) fn was_voided(id: Option<&str>, voided: &HashSet<ItemHash>) -> bool {
+    !voided.is_empty() && id.is_some_and(|id| voided.contains(&ItemHash::of_id(id)))
+}
+
 /// Converts a change to a line, and returns the loss that it reveals, if any. `found` is the result
 /// of looking up [`id_to_look_up`].
 pub(crate) fn judge(
@@ -62,10 +67,9 @@ pub(crate) fn judge(
         effect,
         ..
     } = change;
-    let was_voided = |id| !voided.is_empty() && voided.contains(&ItemHash::of_id(id));
     let loss = match found {
         Some(found) if found.voided || has_successor(&version, found) => None,
-        None if effect.sign > 0 && id.as_deref().is_some_and(was_voided) => Some(Doubt::Unvoided),
+        None if effect.sign > 0 && was_voided(id.as_deref(), voided) => Some(Doubt::Unvoided),
         _ => effect.doubt,
     };
     let line = Line {
@@ -95,6 +99,6 @@ pub(crate) fn remedy(tenant: &str, line: &Line, loss: Doubt) -> String {
         },
         Vec::new(),
     );
-    as_posted.encode(tenant, &mut json);
+    as_posted.entry().encode(tenant, &mut json);
     format!("{what}: {}", String::from_utf8_lossy(&json).trim_end())
 }

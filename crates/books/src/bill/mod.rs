@@ -6,5 +6,7 @@ pub(crate) mod accounts;
 pub(crate) mod diff;
 pub(crate) mod draft;
 pub(crate) mod losses;
+pub(crate) mod net;
 pub(crate) mod reservations;
+pub(crate) mod stretch;
 pub(crate) mod tally;

@@ -1,17 +1,21 @@
 //! Computes what a closing bills for one period of one tenant.
 //!
-//! Invariant: everything is computed from entries, never taken from the service's totals. Memory
-//! grows with the period's groups and distinct values, but not with its entries.
+//! Invariant: everything is computed from entries, in this closing or an earlier one, and never
+//! taken from the service's totals.
+//! Memory grows with the period's groups, hours and distinct values, but not with its entries.
 
 use std::collections::{BTreeMap, HashSet};
+use std::ops::Range;
 
-use headcount_model::{Decimal, Digest, EntryHasher, ItemHash, Labels};
+use headcount_model::{Decimal, Digest, EntryHasher, ItemHash};
 
 use super::accounts::Booked;
-use super::diff::{Change, Effect};
+use super::diff::Effect;
 use super::reservations;
+use super::stretch::hour_of;
 use crate::format::charge::Measure;
-use crate::format::index::Record;
+use crate::format::index::{Digests, Record};
+use crate::format::line::Entry;
 use crate::format::manifest::Period;
 use crate::format::totals::{Group, Total};
 
@@ -43,8 +47,8 @@ enum State<'a> {
 
 #[derive(Default)]
 struct Meter<'a> {
-    /// The digest of the kept entries.
-    digest: Digest,
+    /// The digests of the listed entries that are kept, by the start of their hour.
+    digests: BTreeMap<u64, Digest>,
     /// The signed number of this closing's entries.
     count: i64,
     charges: BTreeMap<&'a str, State<'a>>,
@@ -97,27 +101,38 @@ impl<'a> Tally<'a> {
         }
     }
 
-    pub(crate) fn add(&mut self, change: &Change) {
-        let (parts, effect) = (change.version.parts(), change.effect);
-        let (labels, id) = (
-            Labels::of(parts.labels),
-            change.id.as_deref().unwrap_or_default(),
-        );
-        self.hasher
-            .start(id, (parts.revision, parts.time_ms), parts.dimensions());
+    /// Adds an entry of a stretch that was listed.
+    pub(crate) fn add(&mut self, entry: &Entry<'_>, effect: Effect) {
+        if effect.is_kept {
+            let id = entry.id.as_deref().unwrap_or_default();
+            self.hasher
+                .start(id, (entry.revision, entry.time_ms), entry.dimensions());
+            for (name, value) in &entry.values {
+                if let Some(meter) = self.meters.get_mut(&**name) {
+                    let digest = meter.digests.entry(hour_of(entry.time_ms)).or_default();
+                    *digest += self.hasher.digest(*value);
+                }
+            }
+        }
+        self.measure(entry, effect);
+    }
+
+    /// Adds an entry that the books bill in a stretch that has not changed.
+    pub(crate) fn add_unchanged(&mut self, entry: &Entry<'_>) {
+        self.measure(entry, Effect::KEPT);
+    }
+
+    fn measure(&mut self, entry: &Entry<'_>, effect: Effect) {
         self.group.clear();
         for name in &self.period.by {
-            self.group += labels.dimension(name);
+            self.group += entry.dimension(name);
             self.group.push(END);
         }
-        for (name, value) in parts.values() {
-            let Some(meter) = self.meters.get_mut(name) else {
+        for &(ref name, value) in &entry.values {
+            let Some(meter) = self.meters.get_mut(&**name) else {
                 continue;
             };
             meter.count += i64::from(effect.sign);
-            if effect.is_kept {
-                meter.digest += self.hasher.digest(value);
-            }
             for state in meter.charges.values_mut() {
                 match state {
                     State::Sum(groups) => match groups.get_mut(&self.group) {
@@ -131,17 +146,54 @@ impl<'a> Tally<'a> {
                         dimension,
                         seen,
                         uncounted,
-                    } => match labels.dimension(dimension) {
-                        "" if reservations::is_cancelled(&change.version) => {}
+                    } => match entry.dimension(dimension) {
+                        "" if reservations::is_cancelled(entry) => {}
                         "" => *uncounted += i64::from(effect.sign),
                         text => seen.extend(effect.is_kept.then(|| ItemHash::of_id(text))),
                     },
                     _ if !effect.is_kept => {}
                     State::Max(max) => *max = Some(value).max(*max),
-                    State::Latest(latest) => *latest = Some((parts.time_ms, value)).max(*latest),
+                    State::Latest(latest) => *latest = Some((entry.time_ms, value)).max(*latest),
                 }
             }
         }
+    }
+
+    /// Reduces the period totals of sums to this closing's values, for [`Self::add_earlier`].
+    pub(crate) fn forget_kept_sums(&mut self) {
+        for state in self
+            .meters
+            .values_mut()
+            .flat_map(|meter| meter.charges.values_mut())
+        {
+            if let State::Sum(groups) = state {
+                groups
+                    .values_mut()
+                    .for_each(|amounts| amounts.period_total = amounts.value);
+            }
+        }
+    }
+
+    /// Adds a row of an earlier closing to the period total of its group.
+    pub(crate) fn add_earlier(&mut self, row: &Total) {
+        let key = key_of(&self.period.by, &row.dimensions);
+        let mut states = self.meters.values_mut().map(|meter| &mut meter.charges);
+        if let Some(State::Sum(groups)) = states.find_map(|charges| charges.get_mut(&*row.meter))
+            && let Some(amounts) = groups.get_mut(&key)
+        {
+            amounts.period_total = amounts.period_total + row.value;
+        }
+    }
+
+    /// The digests of the entries that a listed stretch keeps.
+    pub(crate) fn digests(&self, stretch: &Range<u64>) -> Digests {
+        let mut digests = Digests::default();
+        for (name, meter) in &self.meters {
+            for (_, digest) in meter.digests.range(hour_of(stretch.start)..stretch.end) {
+                digests.add(name, *digest);
+            }
+        }
+        digests
     }
 
     /// The `distinct` charges that gain readings without their dimension, and how many.
@@ -155,16 +207,14 @@ impl<'a> Tally<'a> {
         })
     }
 
-    /// Returns the period's rows, and adds the changes in digests and measures to `record`.
+    /// Returns the period's rows, and adds the changes in measures to `record`.
     pub(crate) fn finish(
         self,
         booked: &Booked,
         record: &mut Record,
     ) -> impl Iterator<Item = Total> + use<'a> {
         let mut rows = BTreeMap::new();
-        for (name, meter) in self.meters {
-            let added = meter.digest + -booked.digests.get(name);
-            record.digests.add(name, added);
+        for meter in self.meters.into_values() {
             for (charge, state) in meter.charges {
                 let period_total = match state {
                     State::Sum(groups) => {
@@ -212,4 +262,17 @@ fn group_of(names: &[String], key: &str) -> Group {
         .split_terminator(END)
         .map(|text| (!text.is_empty()).then(|| text.to_owned()));
     names.iter().cloned().zip(texts).collect()
+}
+
+fn key_of(names: &[String], group: &Group) -> String {
+    let text = |name| {
+        group
+            .get(name)
+            .and_then(Option::as_deref)
+            .unwrap_or_default()
+    };
+    names
+        .iter()
+        .flat_map(|name| text(name).chars().chain([END]))
+        .collect()
 }

@@ -1,7 +1,12 @@
-//! Compares the service with the books, to find the tenants and periods that have changed.
+//! Compares the service with the books, to find the tenants, periods and stretches that have
+//! changed.
 //!
-//! Invariant: a period is left unlisted only if its digests equal those of the books.
+//! Invariant: a stretch is left unlisted only if its digests equal those of the books.
 
-pub(crate) mod search;
+mod attempt;
+mod booked_lines;
+mod complete_path;
+mod search;
+mod short_path;
 pub(crate) mod survey;
 pub(crate) mod tenant;

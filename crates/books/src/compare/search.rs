@@ -1,38 +1,34 @@
-//! Finds the periods in which a meter's digest differs from the books.
+//! Finds the parts in which a meter's digest differs from the books: periods, or their stretches.
 //!
 //! Invariant: digests add up, so one read splits a range in two. The search gallops back from the
-//! newest period, where most changes are. Its cost depends on the age of a change, not on the
-//! number of periods.
+//! newest part, where most changes are. Its cost depends on the age of a change, not on the number
+//! of parts.
 
 use std::ops::Range;
 
 use headcount_model::Digest;
 
-/// Returns the periods that differ from `booked`. `found` is the service's digest of all `periods`,
+/// Returns the parts that differ from `booked`. `found` is the service's digest of all `parts`,
 /// and `read` fetches the digest of a subrange.
-pub(crate) fn changed_periods<E>(
-    periods: Range<usize>,
+pub(crate) fn changed_parts<E>(
+    parts: Range<usize>,
     found: Digest,
     booked: impl Fn(usize) -> Digest,
     mut read: impl FnMut(Range<usize>) -> Result<Digest, E>,
 ) -> Result<Vec<usize>, E> {
     let nothing = Digest::default();
-    let (mut changed, mut pending) = (Vec::new(), vec![(periods, found, 1)]);
-    while let Some((periods, found, step)) = pending.pop() {
-        if found
-            == periods
-                .clone()
-                .fold(nothing, |sum, period| sum + booked(period))
-        {
+    let (mut changed, mut pending) = (Vec::new(), vec![(parts, found, 1)]);
+    while let Some((parts, found, step)) = pending.pop() {
+        if found == parts.clone().fold(nothing, |sum, part| sum + booked(part)) {
             continue;
-        } else if periods.len() <= 1 || found == nothing {
-            changed.extend(periods.filter(|period| booked(*period) != found));
+        } else if parts.len() <= 1 || found == nothing {
+            changed.extend(parts.filter(|part| booked(*part) != found));
             continue;
         }
-        let split = periods.end - (periods.len() / 2).min(step);
-        let later = read(split..periods.end)?;
-        pending.push((periods.start..split, found + -later, 2 * step));
-        pending.push((split..periods.end, later, step));
+        let split = parts.end - (parts.len() / 2).min(step);
+        let later = read(split..parts.end)?;
+        pending.push((parts.start..split, found + -later, 2 * step));
+        pending.push((split..parts.end, later, step));
     }
     Ok(changed)
 }
@@ -58,7 +54,7 @@ mod tests {
             reads += 1;
             Ok::<_, ()>(now(periods))
         };
-        let found = changed_periods(0..365, now(0..365), |period| digest(period % 3), read);
+        let found = changed_parts(0..365, now(0..365), |period| digest(period % 3), read);
         (found.expect("read"), reads)
     }
 

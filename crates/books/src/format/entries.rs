@@ -11,21 +11,13 @@
 //! | 1 | 1 if a line is voided, otherwise 0 |
 //! | rest | the tenant |
 
-use std::borrow::Cow;
-use std::fmt;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Seek, SeekFrom, Write};
-use std::num::NonZeroI8;
-use std::ops::{Not, Range};
+use std::ops::Range;
 use std::path::Path;
 
 use flate2::read::GzDecoder;
 use flate2::{Compression, GzBuilder};
-use headcount_calendar::{Numbers, UtcTime, parse_instant_ms};
-use headcount_model::{Decimal, Version, VersionParts};
-use serde::de::{MapAccess, Visitor};
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use smallvec::SmallVec;
 
 /// The uncompressed size at which a block is full.
 pub(crate) const BLOCK_BYTES: usize = 1 << 20;
@@ -36,135 +28,8 @@ const SUBFIELD: &[u8; 2] = b"HC";
 const NUMBERS_BYTES: usize = 9;
 /// Level 1 lacks the dynamic Huffman codes that hex ids need; higher levels gain little.
 const LEVEL: u32 = 2;
-
-/// An entry of a list, or a line of the books.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Line {
-    pub id: Option<String>,
-    pub version: Version,
-    /// 1 if billed, -1 if refunded, 0 for a list entry.
-    pub sign: i8,
-    pub voided: bool,
-    /// Whether `--refund-missing` refunded the entry, so that it may be billed again.
-    pub missing: bool,
-}
-
-/// A string that is borrowed unless it has escapes.
-#[derive(Deserialize)]
-struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
-
-/// The members of a JSON object of strings. Unlike a map, a few members need no allocation.
-#[derive(Default)]
-struct Members<'a>(SmallVec<[(Cow<'a, str>, Cow<'a, str>); 4]>);
-
-impl<'a, 'de: 'a> Deserialize<'de> for Members<'a> {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        from.deserialize_map(Self::default())
-    }
-}
-
-impl<'a, 'de: 'a> Visitor<'de> for Members<'a> {
-    type Value = Self;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object of strings")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
-        while let Some((Text(name), Text(text))) = map.next_entry()? {
-            self.0.push((name, text));
-        }
-        Ok(self)
-    }
-}
-
-#[derive(Deserialize)]
-struct Decoded<'a> {
-    id: Option<String>,
-    time: &'a str,
-    revision: u64,
-    #[serde(borrow)]
-    values: Members<'a>,
-    #[serde(borrow)]
-    dimensions: Members<'a>,
-    #[serde(default)]
-    sign: i8,
-    #[serde(default)]
-    voided: bool,
-    #[serde(default)]
-    missing: bool,
-}
-
-#[derive(Serialize)]
-struct Encoded<'a> {
-    tenant: &'a str,
-    id: Option<&'a str>,
-    time: UtcTime,
-    revision: u64,
-    #[serde(serialize_with = "values_of")]
-    values: &'a VersionParts<'a>,
-    #[serde(serialize_with = "dimensions_of")]
-    dimensions: &'a VersionParts<'a>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    sign: Option<NonZeroI8>,
-    #[serde(skip_serializing_if = "Not::not")]
-    voided: bool,
-    #[serde(skip_serializing_if = "Not::not")]
-    missing: bool,
-}
-
-fn values_of<S: Serializer>(parts: &VersionParts<'_>, to: S) -> Result<S::Ok, S::Error> {
-    to.collect_map(parts.value_texts())
-}
-
-fn dimensions_of<S: Serializer>(parts: &VersionParts<'_>, to: S) -> Result<S::Ok, S::Error> {
-    to.collect_map(parts.dimensions())
-}
-
-pub(crate) fn time_ms(text: &str) -> Result<u64, String> {
-    let ms = parse_instant_ms(text, Numbers::Plain, None).map_err(|why| format!("time {why}"))?;
-    Ok(ms.cast_unsigned())
-}
-
-impl Line {
-    pub(crate) fn decode(json: &[u8]) -> Result<Self, String> {
-        let json = str::from_utf8(json).map_err(|error| error.to_string())?;
-        let mut line: Decoded<'_> =
-            serde_json::from_str(json).map_err(|error| error.to_string())?;
-        let values = line.values.0.iter().map(|(meter, text)| {
-            let value = Decimal::value(text).map_err(|why| format!("a value {why}"))?;
-            Ok((meter, value))
-        });
-        let mut values = values.collect::<Result<SmallVec<[_; 4]>, String>>()?;
-        let rank = (line.revision, time_ms(line.time)?);
-        let version = Version::new(rank, &mut values, &mut line.dimensions.0);
-        Ok(Self {
-            version: version.map_err(|why| format!("a reading {why}"))?,
-            id: line.id,
-            sign: line.sign,
-            voided: line.voided,
-            missing: line.missing,
-        })
-    }
-
-    pub(crate) fn encode(&self, tenant: &str, lines: &mut Vec<u8>) {
-        let parts = self.version.parts();
-        let line = Encoded {
-            tenant,
-            id: self.id.as_deref(),
-            time: UtcTime(parts.time_ms),
-            revision: parts.revision,
-            values: &parts,
-            dimensions: &parts,
-            sign: NonZeroI8::new(self.sign),
-            voided: self.voided,
-            missing: self.missing,
-        };
-        // All keys are strings, and writing to a vector cannot fail.
-        let _ = serde_json::to_writer(&mut *lines, &line);
-        lines.push(b'\n');
-    }
-}
+/// How much is inflated at a time.
+const INFLATED_BYTES: usize = 128 << 10;
 
 /// The fields of a block's header.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -230,23 +95,29 @@ pub(crate) fn index(
     Ok(())
 }
 
-/// Reads the lines of the block at `range`.
+/// Reads the lines of the block at `range`, each the JSON of an entry.
 pub(crate) fn read_block(
     path: &Path,
     range: &Range<u64>,
-) -> io::Result<impl Iterator<Item = io::Result<Line>> + use<>> {
-    let mut file = File::open(path)?;
-    file.seek(SeekFrom::Start(range.start))?;
-    let lines = BufReader::new(GzDecoder::new(file.take(range.end - range.start))).split(b'\n');
-    Ok(lines.map(|json| Line::decode(&json?).map_err(io::Error::other)))
+) -> Box<dyn Iterator<Item = io::Result<String>>> {
+    let opened = File::open(path).and_then(|mut file| {
+        file.seek(SeekFrom::Start(range.start))?;
+        Ok(GzDecoder::new(file.take(range.end - range.start)))
+    });
+    match opened {
+        Ok(inflated) => Box::new(BufReader::with_capacity(INFLATED_BYTES, inflated).lines()),
+        Err(error) => Box::new(std::iter::once(Err(error))),
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use headcount_model::Version;
     use proptest::collection::vec;
     use proptest::prelude::*;
 
     use super::*;
+    use crate::format::line::Line;
 
     fn line() -> impl Strategy<Value = Line> {
         let id = prop::option::of("\\PC{1,5}");
@@ -278,14 +149,15 @@ mod tests {
             let (mut file, mut plain) = (tempfile::NamedTempFile::new()?, Vec::new());
             for (period, (tenant, lines)) in blocks.iter().enumerate() {
                 let (start, has_voids) = (plain.len(), period == 1);
-                lines.iter().for_each(|line| line.encode(tenant, &mut plain));
+                lines.iter().for_each(|line| line.entry().encode(tenant, &mut plain));
                 file.write_all(&Header { tenant, period, has_voids }.block(&plain[start..])?)?;
             }
             let mut found = Vec::new();
             index(file.reopen()?, |Indexed { header, range }| {
                 assert_eq!((header.period, header.has_voids), (found.len(), found.len() == 1));
-                let lines = read_block(file.path(), &range).expect("opened");
-                found.push((header.tenant.to_owned(), lines.map(Result::unwrap).collect()));
+                let lines = read_block(file.path(), &range);
+                let lines = lines.map(|json| Line::decode(&json.unwrap()).unwrap());
+                found.push((header.tenant.to_owned(), lines.collect()));
             })?;
             prop_assert_eq!(found, blocks);
             let mut inflated = Vec::new();

@@ -1,6 +1,6 @@
 //! `index.ndjson`: summarizes a closing's entries, so that later closings need not read them.
 //!
-//! Invariant: over all closings, the digests of a tenant's period add up to the digests of the
+//! Invariant: over all closings, the digests of a tenant's stretch add up to the digests of the
 //! entries that its last listing kept. They are computed here, never copied from the service.
 //!
 //! Each line is a [`Record`]. Closings of version 1 have no index, so the first later closing
@@ -16,6 +16,7 @@ use headcount_model::{Decimal, Digest, EntryHasher, ItemHash};
 use serde::{Deserialize, Serialize};
 
 use super::entries::{self, Indexed};
+use super::line::Line;
 
 /// A digest for each meter. Digests of 0 are left out, so that equal contents compare equal.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,6 +48,12 @@ impl Digests {
         }
     }
 
+    pub(crate) fn subtract_all(&mut self, other: &Self) {
+        for (meter, digest) in &other.0 {
+            self.add(meter, -*digest);
+        }
+    }
+
     pub(crate) fn add_all(&mut self, other: &Self) {
         other
             .0
@@ -55,7 +62,7 @@ impl Digests {
     }
 }
 
-/// What a closing adds to one period of one tenant. There is a record for each block of entries.
+/// What a closing adds to one stretch of one tenant. There is a record for each block of entries.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Record {
@@ -63,11 +70,19 @@ pub(crate) struct Record {
     /// The numbers of the closing and of the period, from 0.
     pub closing: usize,
     pub period: usize,
+    /// The start of the stretch in Unix milliseconds, or `None` for the whole period. Releases up
+    /// to 0.8 ignore this field, and add up the same digests for the period.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stretch: Option<u64>,
     /// The block's byte range in the closing's entries file. Empty if only a digest has changed, as
     /// when an entry has gained its id.
     pub block: Range<u64>,
+    /// The byte range of the period's rows in the closing's `totals.ndjson`. Only one record of a
+    /// period with several stretches has it.
+    #[serde(skip_serializing_if = "Range::is_empty")]
+    pub totals: Range<u64>,
     pub digests: Digests,
-    /// What is billed for each charge other than a sum.
+    /// What is billed for each charge other than a sum, in the whole period.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub measures: BTreeMap<String, Decimal>,
     /// The hashes of the ids that are refunded as voided.
@@ -107,8 +122,8 @@ pub(crate) fn of_version_1(
     records.retain(|record| !record.tenant.is_empty());
     Ok(records.into_iter().map(move |mut record| {
         let has_losses = missing.contains(&record.tenant);
-        for line in entries::read_block(path, &record.block)? {
-            let line = line?;
+        for line in entries::read_block(path, &record.block) {
+            let line = Line::decode(&line?).map_err(io::Error::other)?;
             let (parts, id) = (line.version.parts(), line.id.as_deref());
             hasher.start(
                 id.unwrap_or_default(),
@@ -143,6 +158,7 @@ mod tests {
             hashes in prop::collection::vec(any::<[u8; 12]>().prop_map(ItemHash), 0..3),
         ) {
             let mut record = Record { tenant, block: 3..9, voided: hashes, ..Record::default() };
+            record.stretch = number.try_into().ok();
             record.digests.add(&meter, Decimal::from(number).into());
             record.measures.insert(meter, number.into());
             let mut line = Vec::new();

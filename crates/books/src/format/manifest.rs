@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
-use super::charge::Charge;
+use super::charge::{Charge, Measure};
 
 /// The format of a folder that has never stopped a meter. Version 2 adds the index, measures and
 /// final periods.
@@ -76,6 +76,10 @@ impl Period {
     pub(crate) fn charges(&self) -> impl Iterator<Item = Charge<'_>> {
         // The charges were validated when the flags or the manifest were read.
         self.meters.iter().flat_map(|text| Charge::parse(text))
+    }
+
+    pub(crate) fn has_only_sums(&self) -> bool {
+        self.charges().all(|charge| charge.measure == Measure::Sum)
     }
 
     pub(crate) fn bills(&self, charge: &str) -> bool {

@@ -5,5 +5,7 @@
 pub(crate) mod charge;
 pub(crate) mod entries;
 pub(crate) mod index;
+pub(crate) mod line;
 pub(crate) mod manifest;
+mod plain;
 pub(crate) mod totals;

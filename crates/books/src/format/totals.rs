@@ -4,7 +4,8 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Write};
+use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
+use std::ops::Range;
 use std::path::Path;
 
 use headcount_model::{Decimal, csv_field};
@@ -43,7 +44,17 @@ pub struct Total {
 }
 
 pub(crate) fn read(path: &Path) -> io::Result<impl Iterator<Item = io::Result<Total>> + use<>> {
-    let lines = BufReader::new(File::open(path)?).lines();
+    read_range(path, &(0..u64::MAX))
+}
+
+/// Reads the rows in a byte range.
+pub(crate) fn read_range(
+    path: &Path,
+    range: &Range<u64>,
+) -> io::Result<impl Iterator<Item = io::Result<Total>> + use<>> {
+    let mut file = File::open(path)?;
+    file.seek(SeekFrom::Start(range.start))?;
+    let lines = BufReader::new(file.take(range.end - range.start)).lines();
     Ok(lines.map(|json| Ok(serde_json::from_str(&json?)?)))
 }
 

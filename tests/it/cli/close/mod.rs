@@ -12,6 +12,7 @@ mod reservations;
 mod routes;
 mod safeguards;
 mod stops;
+mod stretches;
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,0 +1,192 @@
+//! One attempt to draft a tenant: what its short path and its complete path share.
+//!
+//! Invariant: every refund is judged before it is written, so no loss is booked unnoticed.
+
+use std::io;
+use std::sync::LazyLock;
+use std::sync::atomic::Ordering;
+
+use headcount_client::{ClientError, ReadingsPage};
+
+use super::tenant::{Halt, Outcome, Tenant};
+use crate::bill::accounts::Booked;
+use crate::bill::diff::{Change, matched_by_content};
+use crate::bill::draft::{Draft, PeriodDraft};
+use crate::bill::losses::{id_to_look_up, is_back, judge, remedy};
+use crate::bill::stretch::Stretch;
+use crate::bill::tally::Tally;
+use crate::error::{At, Error, LOSSES_MAX};
+use crate::format::index::Record;
+use crate::format::line::Entry;
+
+/// The maximum number of changes whose ids are looked up together.
+const BATCH_CHANGES_MAX: usize = 1 << 10;
+
+/// The losses of an attempt.
+#[derive(Default)]
+pub(super) struct Losses {
+    pub has_any: bool,
+    /// Empty if `--refund-missing` accepts the losses.
+    pub remedies: Vec<String>,
+    /// Whether a reading that the list lacked has been posted again since.
+    pub is_outdated: bool,
+    /// Whether a lookup found a version of an unlisted reading. That version may be newer than the
+    /// list, and than the digests that were read before the list. An expired version may even be
+    /// the billed one, if the horizon has risen; the service then refuses the digests.
+    pub has_unlisted_versions: bool,
+}
+
+pub(super) struct Attempt<'a> {
+    pub tenant: &'a Tenant<'a>,
+    pub losses: Losses,
+    /// The number of pages that were listed.
+    pub pages: usize,
+}
+
+/// A period that is being drafted.
+pub(super) struct OpenPeriod<'a> {
+    pub number: usize,
+    pub tally: Tally<'a>,
+    pub lines: PeriodDraft<'a>,
+}
+
+/// The error for a list that is not what the service documents.
+pub(super) fn unexpected(why: String) -> Error {
+    Error::Service(ClientError::Unexpected(why))
+}
+
+pub(super) fn outside_its_period() -> Error {
+    unexpected("a listed reading is outside its period".to_owned())
+}
+
+impl<'a> Attempt<'a> {
+    pub(super) fn new(tenant: &'a Tenant<'a>) -> Self {
+        Self {
+            tenant,
+            losses: Losses::default(),
+            pages: 0,
+        }
+    }
+
+    /// Whether so many losses were found that the attempt stops.
+    pub(super) fn has_given_up(&self) -> bool {
+        self.losses.remedies.len() >= LOSSES_MAX
+    }
+
+    pub(super) fn booked(&self, period: usize) -> &'a Booked {
+        static NOTHING: LazyLock<Booked> = LazyLock::new(Booked::default);
+        self.tenant.account.periods.get(&period).unwrap_or(&NOTHING)
+    }
+
+    pub(super) fn stretches(&self, period: usize) -> Vec<Stretch> {
+        let times_ms = self.tenant.run.periods.times_ms(period);
+        Stretch::all(&times_ms, &self.booked(period).records)
+    }
+
+    pub(super) fn open<'d>(&self, number: usize, draft: &'d mut Draft) -> OpenPeriod<'d>
+    where
+        'a: 'd,
+    {
+        let periods = &self.tenant.run.periods;
+        let blank = Record {
+            tenant: self.tenant.name.to_owned(),
+            closing: periods.newest(),
+            period: number,
+            ..Record::default()
+        };
+        OpenPeriod {
+            number,
+            tally: Tally::new(&periods[number]),
+            lines: draft.period(blank, &periods.times_ms(number), self.booked(number)),
+        }
+    }
+
+    pub(super) fn stop_if_asked(&self) -> Result<(), Halt> {
+        (!self.tenant.run.is_stopped.load(Ordering::Relaxed))
+            .then_some(())
+            .ok_or(Halt::Ended(Outcome::Stopped))
+    }
+
+    /// Reads a page of the meters that `period` bills.
+    pub(super) fn page(
+        &self,
+        period: usize,
+        span: [&str; 2],
+        cursor: Option<&str>,
+    ) -> Result<ReadingsPage, Halt> {
+        self.stop_if_asked()?;
+        let Tenant { run, name, .. } = self.tenant;
+        let meters = run.periods[period].meter_names();
+        let page = run
+            .runtime
+            .block_on(run.service.page(name, &meters, span, cursor))?;
+        (!page.erased)
+            .then_some(page)
+            .ok_or(Halt::Ended(Outcome::Erased))
+    }
+
+    /// Calls `each` with the JSON and the fields of every entry in `span`, in the order of time.
+    /// The list has the meters that `period` bills.
+    pub(super) fn list(
+        &mut self,
+        period: usize,
+        span: [&str; 2],
+        mut each: impl FnMut(&str, Entry<'_>) -> Result<(), Error>,
+    ) -> Result<(), Halt> {
+        let mut cursor = None;
+        loop {
+            let page = self.page(period, span, cursor.as_deref())?;
+            for json in page.json() {
+                each(json, Entry::decode(json).map_err(unexpected)?)?;
+            }
+            (self.tenant.run.on_page)(page.json().len());
+            self.pages += 1;
+            let Some(next) = page.next_cursor else {
+                return Ok(());
+            };
+            cursor = Some(next);
+        }
+    }
+
+    /// Tallies the changes of a period, writes a line for each, and records any losses.
+    pub(super) fn write_changes(
+        &mut self,
+        changes: impl Iterator<Item = io::Result<Change>>,
+        OpenPeriod { tally, lines, .. }: &mut OpenPeriod<'_>,
+    ) -> Result<(), Halt> {
+        let Tenant {
+            run, name, account, ..
+        } = self.tenant;
+        let mut add = |change: &Change| tally.add(&change.entry(), change.effect);
+        let mut changes = matched_by_content(changes.map(|change| change.inspect(&mut add)));
+        while !self.has_given_up() {
+            self.stop_if_asked()?;
+            let batch: io::Result<Vec<_>> = changes.by_ref().take(BATCH_CHANGES_MAX).collect();
+            let (batch, losses) = (batch.at(&run.scratch)?, &mut self.losses);
+            if batch.is_empty() {
+                break;
+            }
+            let ids = Vec::from_iter(batch.iter().filter_map(id_to_look_up));
+            let lookups = run.runtime.block_on(run.service.look_up(name, &ids))?;
+            if lookups.iter().any(|found| found.erased) {
+                return Err(Halt::Ended(Outcome::Erased));
+            }
+            let mut lookups = lookups.iter();
+            for change in batch {
+                let found = id_to_look_up(&change).and_then(|_| lookups.next());
+                if let Some(found) = found {
+                    losses.is_outdated |= is_back(&change.version, found);
+                    losses.has_unlisted_versions |= found.meters.len() + found.expired.len() > 0;
+                }
+                let (line, loss) = judge(change, found, &account.voided);
+                losses.has_any |= loss.is_some();
+                let refused = loss.filter(|_| !run.refund_missing);
+                losses
+                    .remedies
+                    .extend(refused.map(|loss| remedy(name, &line, loss)));
+                lines.add(&line.entry(), loss).at(&run.scratch)?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,55 @@
+//! Drafts periods from their whole lists: for `--recheck`, and for a tenant that keeps changing.
+//!
+//! Invariant: all listed periods are matched in one `Diff`. So an id is billed once even if it was
+//! corrected during the listing, and no digest has to confirm the draft.
+
+use std::collections::BTreeSet;
+
+use super::attempt::{Attempt, outside_its_period, unexpected};
+use super::tenant::Halt;
+use crate::bill::diff::{Change, Diff, Origin};
+use crate::bill::draft::Draft;
+use crate::error::At;
+use crate::sort::SORT_BYTES_MAX;
+
+impl Attempt<'_> {
+    pub(super) fn draft_completely(
+        &mut self,
+        listed: &BTreeSet<usize>,
+        draft: &mut Draft,
+    ) -> Result<(), Halt> {
+        let (periods, scratch) = (&self.tenant.run.periods, &self.tenant.run.scratch);
+        let mut diff = Diff::new(scratch, SORT_BYTES_MAX);
+        for stretch in listed.iter().flat_map(|period| self.stretches(*period)) {
+            self.tenant.add_blocks(&stretch.blocks, &mut diff)?;
+        }
+        for joined in periods.joined(listed) {
+            self.list(joined.start, periods.span(&joined), |_, entry| {
+                let line = entry.into_line().map_err(unexpected)?;
+                diff.add(&line, Origin::Listed).at(scratch)
+            })?;
+        }
+        let mut changes = diff.finish().at(scratch)?.peekable();
+        for &number in listed {
+            let (times_ms, mut period) = (periods.times_ms(number), self.open(number, draft));
+            let is_outside = |change: &Change| !times_ms.contains(&change.time_ms);
+            let within =
+                std::iter::from_fn(|| changes.next_if(|next| !next.as_ref().is_ok_and(is_outside)));
+            self.write_changes(within, &mut period)?;
+            if self.has_given_up() {
+                return Ok(());
+            }
+            for stretch in self.stretches(number) {
+                period
+                    .lines
+                    .end_stretch(&stretch, &period.tally)
+                    .at(scratch)?;
+            }
+            period.lines.finish(period.tally).at(scratch)?;
+        }
+        match changes.next() {
+            Some(_) => Err(outside_its_period().into()),
+            None => Ok(()),
+        }
+    }
+}

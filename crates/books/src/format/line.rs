@@ -1,0 +1,284 @@
+//! An entry as one line of JSON: in a list of the service, or in the books.
+//!
+//! Invariant: a line of the books has the same members in the same order, without spaces, however a
+//! proxy has reformatted the list.
+
+use std::borrow::Cow;
+use std::fmt;
+use std::ops::Not;
+
+use headcount_calendar::{Numbers, UtcTime, parse_instant_ms};
+use headcount_model::{Decimal, Version};
+use serde::de::{MapAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use smallvec::SmallVec;
+
+use super::plain::{self, BILLED_END};
+
+/// Names with their values, ascending by name. Unlike a map, a few need no allocation.
+pub(super) type Named<'a, T> = SmallVec<[(Cow<'a, str>, T); 4]>;
+
+/// The fields of a line, which borrow from its JSON or from a [`Line`]. Most entries are tallied
+/// and written in this form, without an allocation.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct Entry<'a> {
+    pub id: Option<Cow<'a, str>>,
+    #[serde(rename = "time", serialize_with = "as_time")]
+    pub time_ms: u64,
+    pub revision: u64,
+    #[serde(serialize_with = "as_object")]
+    pub values: Named<'a, Decimal>,
+    #[serde(serialize_with = "as_object")]
+    pub dimensions: Named<'a, Cow<'a, str>>,
+    /// 1 if billed, -1 if refunded, 0 for a list entry.
+    #[serde(skip_serializing_if = "has_no_sign")]
+    pub sign: i8,
+    #[serde(skip_serializing_if = "Not::not")]
+    pub voided: bool,
+    /// Whether `--refund-missing` refunded the entry, so that it may be billed again.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub missing: bool,
+    /// The JSON from `"id"` to the end of the dimensions, if the entry was read from a plain line.
+    #[serde(skip)]
+    pub(super) members: Option<&'a str>,
+}
+
+/// An [`Entry`] that owns its content, as a version that can be sorted and compared.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Line {
+    pub id: Option<String>,
+    pub version: Version,
+    pub sign: i8,
+    pub voided: bool,
+    pub missing: bool,
+}
+
+/// A string that is borrowed unless it has escapes.
+#[derive(Deserialize)]
+struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
+
+/// The members of a JSON object of strings.
+#[derive(Default)]
+struct Members<'a>(Named<'a, Cow<'a, str>>);
+
+impl<'a, 'de: 'a> Deserialize<'de> for Members<'a> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        from.deserialize_map(Self::default())
+    }
+}
+
+impl<'a, 'de: 'a> Visitor<'de> for Members<'a> {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object of strings")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
+        while let Some((Text(name), Text(text))) = map.next_entry()? {
+            self.0.push((name, text));
+        }
+        self.0
+            .sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+        Ok(self)
+    }
+}
+
+#[derive(Deserialize)]
+struct Decoded<'a> {
+    #[serde(borrow)]
+    id: Option<Text<'a>>,
+    #[serde(borrow)]
+    time: Text<'a>,
+    revision: u64,
+    #[serde(borrow)]
+    values: Members<'a>,
+    #[serde(borrow)]
+    dimensions: Members<'a>,
+    #[serde(default)]
+    sign: i8,
+    #[serde(default)]
+    voided: bool,
+    #[serde(default)]
+    missing: bool,
+}
+
+fn as_time<S: Serializer>(time_ms: &u64, to: S) -> Result<S::Ok, S::Error> {
+    UtcTime(*time_ms).serialize(to)
+}
+
+fn as_object<S: Serializer, T: Serialize>(named: &Named<'_, T>, to: S) -> Result<S::Ok, S::Error> {
+    to.collect_map(named.iter().map(|(name, value)| (name, value)))
+}
+
+fn has_no_sign(sign: &i8) -> bool {
+    *sign == 0
+}
+
+pub(crate) fn time_ms(text: &str) -> Result<u64, String> {
+    let ms = parse_instant_ms(text, Numbers::Plain, None).map_err(|why| format!("time {why}"))?;
+    Ok(ms.cast_unsigned())
+}
+
+impl<'a> Entry<'a> {
+    /// The list entry of a version.
+    pub(crate) fn of(id: Option<&'a str>, version: &'a Version) -> Self {
+        let parts = version.parts();
+        let (values, dimensions) = (parts.values(), parts.dimensions());
+        Self {
+            id: id.map(Cow::from),
+            time_ms: parts.time_ms,
+            revision: parts.revision,
+            values: values.map(|(meter, value)| (meter.into(), value)).collect(),
+            dimensions: dimensions
+                .map(|(name, text)| (name.into(), text.into()))
+                .collect(),
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn decode(json: &'a str) -> Result<Self, String> {
+        plain::scan(json).map_or_else(|| Self::parse(json), Ok)
+    }
+
+    /// Decodes any spelling.
+    pub(super) fn parse(json: &'a str) -> Result<Self, String> {
+        let line: Decoded<'a> = serde_json::from_str(json).map_err(|error| error.to_string())?;
+        let mut values = Named::new();
+        for (meter, text) in line.values.0 {
+            let value = Decimal::value(&text).map_err(|why| format!("a value {why}"))?;
+            values.push((meter, value));
+        }
+        Ok(Self {
+            id: line.id.map(|Text(id)| id),
+            time_ms: time_ms(&line.time.0)?,
+            revision: line.revision,
+            values,
+            dimensions: line.dimensions.0,
+            sign: line.sign,
+            voided: line.voided,
+            missing: line.missing,
+            members: None,
+        })
+    }
+
+    /// Appends the entry as a line of the books.
+    pub(crate) fn encode(&self, tenant: &str, lines: &mut Vec<u8>) {
+        #[derive(Serialize)]
+        struct Encoded<'e, 'a> {
+            tenant: &'e str,
+            #[serde(flatten)]
+            entry: &'e Entry<'a>,
+        }
+        // All keys are strings, and writing to a vector cannot fail.
+        if let (Some(members), 1, false, false) =
+            (self.members, self.sign, self.voided, self.missing)
+        {
+            lines.extend_from_slice(b"{\"tenant\":");
+            let _ = serde_json::to_writer(&mut *lines, tenant);
+            for text in [",", members, BILLED_END] {
+                lines.extend_from_slice(text.as_bytes());
+            }
+        } else {
+            let _ = serde_json::to_writer(
+                &mut *lines,
+                &Encoded {
+                    tenant,
+                    entry: self,
+                },
+            );
+        }
+        lines.push(b'\n');
+    }
+
+    pub(crate) fn dimensions(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.dimensions
+            .iter()
+            .map(|(name, text)| (&**name, &**text))
+    }
+
+    /// The text of a dimension, which is empty if the entry lacks the dimension.
+    pub(crate) fn dimension(&self, name: &str) -> &str {
+        let found = self.dimensions().find(|(other, _)| *other == name);
+        found.map_or("", |(_, text)| text)
+    }
+
+    pub(crate) fn into_line(mut self) -> Result<Line, String> {
+        let rank = (self.revision, self.time_ms);
+        let version = Version::new(rank, &mut self.values, &mut self.dimensions);
+        Ok(Line {
+            version: version.map_err(|why| format!("a reading {why}"))?,
+            id: self.id.map(Cow::into_owned),
+            sign: self.sign,
+            voided: self.voided,
+            missing: self.missing,
+        })
+    }
+}
+
+impl Line {
+    pub(crate) fn decode(json: &str) -> Result<Self, String> {
+        Entry::decode(json)?.into_line()
+    }
+
+    pub(crate) fn entry(&self) -> Entry<'_> {
+        Entry {
+            sign: self.sign,
+            voided: self.voided,
+            missing: self.missing,
+            ..Entry::of(self.id.as_deref(), &self.version)
+        }
+    }
+}
+
+/// Recognizes the lines of a tenant that bill a list entry, without decoding them.
+pub(crate) struct BilledLines {
+    /// What precedes the entry's members.
+    head: String,
+}
+
+impl BilledLines {
+    pub(crate) fn of(tenant: &str) -> Self {
+        let head = format!("{{\"tenant\":{},", serde_json::Value::from(tenant));
+        Self { head }
+    }
+
+    /// Whether `line` bills the entry `listed`. An entry in another spelling is not recognized.
+    pub(crate) fn bills(&self, line: &str, listed: &str) -> bool {
+        let billed = || line.strip_prefix(&self.head)?.strip_suffix(BILLED_END);
+        let members = || listed.strip_prefix('{')?.strip_suffix('}');
+        billed().is_some_and(|billed| Some(billed) == members())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LISTED: &str = concat!(
+        r#"{"id":"é","time":"2025-05-01T00:00:00Z","revision":0,"#,
+        r#""values":{"a":"1.5","b":"2"},"dimensions":{"m":"x","u":"y"}}"#
+    );
+
+    fn booked(tenant: &str, listed: &str, sign: i8) -> String {
+        let (mut entry, mut line) = (Entry::decode(listed).unwrap(), Vec::new());
+        entry.sign = sign;
+        entry.encode(tenant, &mut line);
+        String::from_utf8(line).unwrap().trim_end().to_owned()
+    }
+
+    #[test]
+    fn every_spelling_of_an_entry_is_booked_as_the_same_line() {
+        let reformatted = r#"{ "dimensions": {"u": "y", "m": "x"}, "id": "\u00e9", "revision": 0,
+            "time": "2025-05-01T00\u003a00:00Z", "values": {"b": "2", "a": "1.5"} }"#;
+        assert_eq!(booked("t", reformatted, 1), booked("t", LISTED, 1));
+    }
+
+    #[test]
+    fn only_the_line_that_bills_an_entry_is_recognized() {
+        let lines = BilledLines::of("t\"");
+        assert!(lines.bills(&booked("t\"", LISTED, 1), LISTED));
+        assert!(!lines.bills(&booked("t\"", LISTED, -1), LISTED));
+        assert!(!lines.bills(&booked("t\"", &LISTED.replace('y', "z"), 1), LISTED));
+    }
+}
