@@ -4,6 +4,8 @@
 //! Invariant: the rules are the published ones, except that they don't wait before they fire.
 
 use std::fs;
+use std::io::Write;
+use std::net::TcpStream;
 use std::process::Command;
 
 use reqwest::Client;
@@ -274,4 +276,19 @@ fn publish_a_fork(cluster: &Cluster, counter: &str) {
         let queue = Cluster::queue(counter);
         client.publish("", &queue, &bytes).expect("confirmed");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn callers_that_give_up_on_their_spends_raise_an_alert() {
+    let node = Node::start(&[]);
+    let address = node.url().trim_start_matches("http://");
+    let http = client_builder().build().expect("a client");
+    let prometheus = Prometheus::watch_at(vec![address.to_owned()], http).await;
+    prometheus.is_quiet().await;
+    for _ in 0..60 {
+        let mut caller = TcpStream::connect(address).expect("connected");
+        let head = "POST /spend HTTP/1.1\r\nHost: localhost\r\nContent-Length: 99\r\n\r\n{";
+        caller.write_all(head.as_bytes()).expect("sent");
+    }
+    prometheus.fires(&["HeadcountSpendsSlow"]).await;
 }
