@@ -230,8 +230,8 @@ fn effects_of(entries: &[(Origin, Version)]) -> Vec<(Version, Effect)> {
     effects
 }
 
-/// Computes the difference. Add the lines of the books oldest first, and the entries of the list
-/// in their order.
+/// Computes the difference. Add the entries of the list in their order, and the lines of the books
+/// that have the same time oldest first.
 pub(crate) struct Diff<'a> {
     by_id: Sorter<'a>,
     by_content: Sorter<'a>,

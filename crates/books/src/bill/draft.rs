@@ -135,6 +135,7 @@ impl PeriodDraft<'_> {
         self.end_block()?;
         for times_ms in Vec::from_iter(self.divider.within(&listed.times_ms)) {
             let mut added = tally.digests(&times_ms);
+            // Only a new period is divided, and it has no digests yet.
             if times_ms.start == listed.times_ms.start {
                 added.subtract_all(&listed.digests);
             }

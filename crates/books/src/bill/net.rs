@@ -3,6 +3,7 @@
 //! Invariant: a refund cancels one billed value with the same content, whatever their ids. Memory
 //! does not grow with the number of lines.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
@@ -10,6 +11,26 @@ use headcount_model::Version;
 
 use crate::format::line::Line;
 use crate::sort::{SORT_BYTES_MAX, Sorter};
+
+/// The most times of refunds that are remembered.
+const REFUND_TIMES_MAX: usize = 1 << 16;
+
+/// The times of a stretch's refunds. A refund has the time of the line that it cancels, so the lines
+/// of all other times are still billed.
+#[derive(Default)]
+pub(crate) struct RefundTimes(BTreeSet<u64>);
+
+impl RefundTimes {
+    pub(crate) fn add(&mut self, time_ms: u64) {
+        if self.0.len() < REFUND_TIMES_MAX {
+            self.0.insert(time_ms);
+        }
+    }
+
+    pub(crate) fn may_contain(&self, time_ms: u64) -> bool {
+        self.0.len() == REFUND_TIMES_MAX || self.0.contains(&time_ms)
+    }
+}
 
 /// Sorts each meter's version, followed by a zero byte and by 0 if it is refunded or 1 if billed.
 /// Refunds can cover some meters of an entry, and so the meters are matched separately.

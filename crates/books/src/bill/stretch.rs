@@ -64,10 +64,30 @@ impl Stretch {
         by_start.into_values().collect()
     }
 
-    /// The blocks of the closing that first billed the stretch, and those of its adjustments.
-    pub(crate) fn billed_and_adjusted(&self) -> (&[Block], &[Block]) {
+    /// Splits the blocks into those before, of and after the closing that wrote the most. That is
+    /// the first closing, unless the stretch was backfilled.
+    pub(crate) fn around_largest_closing(&self) -> [&[Block]; 3] {
+        let bytes = |blocks: &&[Block]| -> u64 {
+            blocks
+                .iter()
+                .map(|block| block.bytes.end - block.bytes.start)
+                .sum()
+        };
+        let closings = self
+            .blocks
+            .chunk_by(|one, next| one.closing == next.closing);
+        let largest = closings.max_by_key(bytes).unwrap_or_default();
+        let before = self
+            .blocks
+            .partition_point(|block| block.closing < largest[0].closing);
+        let after = before + largest.len();
+        [&self.blocks[..before], largest, &self.blocks[after..]]
+    }
+
+    /// The blocks that may have refunds: all but those of the first closing.
+    pub(crate) fn later_blocks(&self) -> &[Block] {
         let is_first = |block: &Block| block.closing == self.blocks[0].closing;
-        self.blocks.split_at(self.blocks.partition_point(is_first))
+        &self.blocks[self.blocks.partition_point(is_first)..]
     }
 }
 

@@ -56,7 +56,7 @@ pub(super) fn unexpected(why: String) -> Error {
 }
 
 pub(super) fn outside_its_period() -> Error {
-    unexpected("a listed reading is outside its period".to_owned())
+    unexpected("a listed reading is outside the time that was asked for".to_owned())
 }
 
 impl<'a> Attempt<'a> {

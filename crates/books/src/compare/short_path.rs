@@ -1,8 +1,8 @@
 //! Drafts periods from the lists of their changed stretches, and from the books for the rest.
 //!
-//! Invariant: only entries that differ from the books are sorted, and only within their stretch. An
-//! id that is corrected during the listing may therefore be drafted twice. The draft's digests then
-//! match no moment of the service, so the caller discards the draft.
+//! Invariant: ids are matched only within their stretch. An id that is corrected during the listing
+//! may therefore be drafted twice. The draft's digests then match no moment of the service, so the
+//! caller discards the draft.
 
 use std::collections::BTreeSet;
 use std::iter::Peekable;
@@ -13,12 +13,12 @@ use headcount_model::Version;
 
 use super::attempt::{Attempt, OpenPeriod, outside_its_period, unexpected};
 use super::booked_lines::BookedLine;
-use super::search::changed_parts;
+use super::search::add_changed;
 use super::tenant::{Halt, Tenant};
 use crate::bill::diff::{Diff, Effect, Origin};
 use crate::bill::draft::Draft;
 use crate::bill::losses::was_voided;
-use crate::bill::net::Net;
+use crate::bill::net::{Net, RefundTimes};
 use crate::bill::stretch::Stretch;
 use crate::bill::tally::Tally;
 use crate::error::{At, Error};
@@ -72,12 +72,8 @@ impl Attempt<'_> {
                 self.tenant.read_span(meter, [&from, &to])
             };
             let booked = |at: usize| all[at].digests.get(meter);
-            changed.extend(changed_parts(
-                0..all.len(),
-                read(0..all.len())?,
-                booked,
-                read,
-            )?);
+            let found = read(0..all.len())?;
+            add_changed(&mut changed, 0..all.len(), found, booked, read)?;
         }
         Ok(changed)
     }
@@ -105,13 +101,15 @@ impl Attempt<'_> {
         period: &mut OpenPeriod<'_>,
     ) -> Result<(), Halt> {
         let (tenant, scratch) = (self.tenant, &self.tenant.run.scratch);
-        let (billed, adjustments) = stretch.billed_and_adjusted();
+        let [before, largest, after] = stretch.around_largest_closing();
+        let refunds = self.refund_times(stretch)?;
         let mut billed = Merge {
             tenant,
-            lines: tenant.lines_of(billed).peekable(),
+            lines: tenant.lines_of(largest).peekable(),
             spelling: BilledLines::of(tenant.name),
         };
         let mut diff = Diff::new(scratch, SORT_BYTES_MAX);
+        tenant.add_blocks(before, &mut diff)?;
         let [from, to] = self.span(period.number, &stretch.times_ms);
         self.list(period.number, [&from, &to], |json, mut entry| {
             let is_voided = || was_voided(entry.id.as_deref(), &tenant.account.voided);
@@ -121,8 +119,9 @@ impl Attempt<'_> {
                 entry.sign = 1;
                 period.tally.add(&entry, Effect::NEW);
                 period.lines.add(&entry, None).at(scratch)
-            } else if billed.advance_to(json, entry.time_ms, &mut diff)? {
-                // If an adjustment has refunded the entry since, `diff` finds that line unmatched.
+            } else if !refunds.may_contain(entry.time_ms)
+                && billed.advance_to(json, entry.time_ms, &mut diff)?
+            {
                 period.tally.add(&entry, Effect::KEPT);
                 Ok(())
             } else {
@@ -130,7 +129,7 @@ impl Attempt<'_> {
                 diff.add(&line, Origin::Listed).at(scratch)
             }
         })?;
-        for line in billed.lines.chain(tenant.lines_of(adjustments)) {
+        for line in billed.lines.chain(tenant.lines_of(after)) {
             tenant.add_booked(&line?, &mut diff)?;
         }
         self.write_changes(diff.finish().at(scratch)?, period)?;
@@ -140,20 +139,30 @@ impl Attempt<'_> {
             .at(scratch)?)
     }
 
+    fn refund_times(&self, stretch: &Stretch) -> Result<RefundTimes, Error> {
+        let mut times = RefundTimes::default();
+        for line in self.tenant.lines_of(stretch.later_blocks()) {
+            let line = line?;
+            let entry = line.entry()?;
+            if entry.sign < 0 {
+                times.add(entry.time_ms);
+            }
+        }
+        Ok(times)
+    }
+
     /// Tallies what the books bill for a stretch. A peak, a latest value or a distinct count needs
     /// the entries of all stretches.
     fn tally_from_books(&self, stretch: &Stretch, tally: &mut Tally<'_>) -> Result<(), Error> {
         let (tenant, scratch) = (self.tenant, &self.tenant.run.scratch);
-        let mut has_refunds = false;
-        for line in tenant.lines_of(stretch.billed_and_adjusted().1) {
-            has_refunds |= line?.entry()?.sign < 0;
-        }
-        let mut net = Net::new(scratch);
+        let (refunds, mut net) = (self.refund_times(stretch)?, Net::new(scratch));
         for line in tenant.lines_of(&stretch.blocks) {
-            if has_refunds {
-                net.add(&line?.line()?).at(scratch)?;
+            let line = line?;
+            let entry = line.entry()?;
+            if refunds.may_contain(entry.time_ms) {
+                net.add(&line.line()?).at(scratch)?;
             } else {
-                tally.add_unchanged(&line?.entry()?);
+                tally.add_unchanged(&entry);
             }
         }
         let add = |version: &Version| tally.add_unchanged(&Entry::of(None, version));
@@ -161,7 +170,7 @@ impl Attempt<'_> {
     }
 }
 
-/// Walks through the lines that first billed a stretch, in step with its list. Both are in the
+/// Walks through one closing's lines of a stretch, in step with its list. Both are in the
 /// order of time.
 struct Merge<'a, I: Iterator> {
     tenant: &'a Tenant<'a>,

@@ -14,7 +14,7 @@ use headcount_model::{Aggregate, Digest};
 use tokio::runtime::Handle;
 
 use super::attempt::{Attempt, Losses};
-use super::search::changed_parts;
+use super::search::add_changed;
 use super::survey::Task;
 use crate::bill::accounts::Account;
 use crate::bill::draft::Draft;
@@ -214,7 +214,7 @@ impl Tenant<'_> {
                     .unwrap_or_default()
             };
             let read = |periods| self.read_digest(meter, &periods);
-            changed.extend(changed_parts(periods, found(meter), booked, read)?);
+            add_changed(&mut changed, periods, found(meter), booked, read)?;
         }
         Ok(changed)
     }

@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use serde_json::{Value, json};
 
 use super::{
-    Books, Node, Ran, Server, assert_warns, by_value, entries, exchange, items, listed, post,
-    recording, server,
+    Books, Node, Ran, Server, assert_warns, by_value, entries, exchange, items, listed, parsed,
+    post, recording, server,
 };
 use crate::checker::Dice;
 
@@ -34,12 +34,8 @@ fn reading(id: u64, place: u64, revision: u64, values: &Value) -> Value {
 /// Starts a node with the readings that the books of release 0.8 have billed for May.
 async fn node_with_may() -> Node {
     let node = Node::start(&["--partitions", "2"]);
-    let may = (0..READINGS).map(|id| reading(id, id, 0, &json!({"cost": id % 7})));
+    let may = (0..READINGS).map(|id| reading(id, id, 0, &json!({"cost": id % 7, "ms": 1})));
     post(&node, "/readings", may.collect()).await;
-    // A first closing refuses a meter that no tenant has.
-    let april =
-        json!({"tenant": "b", "id": 1, "time": "2025-04-01T00:00:00Z", "values": {"ms": 1}});
-    post(&node, "/readings", april).await;
     node
 }
 
@@ -129,9 +125,45 @@ async fn an_id_that_moves_during_the_listing_is_billed_once() {
         let ran = books.close(&correcting(&node, moves).url, "--to 2025-07-01");
         assert_eq!(ran.stderr, "");
         let billed = books.billed("a");
-        assert_eq!(billed.len() as u64, READINGS + 1);
+        assert_eq!(billed.len() as u64, 2 * READINGS + 1);
         assert_eq!(billed, by_value(&listed(&node, "a", "").await));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_busy_tenant_is_billed_each_id_once_and_the_next_closing_catches_up() {
+    let node = node_with_may().await;
+    let books = close_may(&node, SUMS);
+    post(&node, "/readings", moved_to_june(0)).await;
+    let (url, ids) = (node.url().to_owned(), AtomicU64::new(1));
+    let proxy = server(move |(line, _), _| {
+        let moved = moved_to_june(ids.fetch_add(1, Ordering::Relaxed));
+        exchange(&url, "POST /readings HTTP/1.1", &moved.to_string());
+        exchange(&url, line, "")
+    });
+    assert_warns(
+        &books.close(&proxy.url, "--to 2025-07-01"),
+        "still changing",
+    );
+    assert_eq!(books.billed("a").len() as u64, 2 * READINGS);
+    books.close(node.url(), "--to 2025-08-01");
+    assert_eq!(books.billed("a"), by_value(&listed(&node, "a", "").await));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reading_whose_meters_were_corrected_in_turn_comes_back_whole() {
+    let (live, restored) = (node_with_may().await, node_with_may().await);
+    let books = close_may(&live, SUMS);
+    for (month, values) in [(7, json!({"cost": 9})), (8, json!({"ms": 9}))] {
+        post(&live, "/readings", reading(5, 5, month, &values)).await;
+        books.close(live.url(), &format!("--to 2025-{month:02}-01"));
+    }
+    assert!(!close_both_ways(
+        &books,
+        restored.url(),
+        "--to 2025-09-01",
+        0
+    ));
 }
 
 /// A late reading, a correction or a void. Ids and times are few, so that changes meet.
@@ -162,6 +194,13 @@ fn outcome(books: &Books, ran: &Ran) -> (Option<i32>, Vec<String>, String, Vec<S
     let mut printed = Vec::from_iter(ran.stderr.lines().map(str::to_owned));
     printed.retain(|line| line.contains(" again: "));
     let mut lines = Vec::from_iter(entries(&last).iter().map(Value::to_string));
+    let index = fs::read_to_string(last.join("index.ndjson")).expect("read");
+    let records = index
+        .lines()
+        .map(parsed)
+        .filter(|record| record["digests"] != json!({}));
+    let fields = ["period", "stretch", "digests"];
+    lines.extend(records.map(|record| json!(fields.map(|field| &record[field])).to_string()));
     printed.sort();
     lines.sort();
     let totals = fs::read_to_string(last.join("totals.ndjson")).expect("read");
