@@ -78,7 +78,7 @@ def measure_ingest(contender: Contender, previous: Month, measured: Month, count
     contender.load_history(drawn(previous, count, PREVIOUS))
     contender.settle()
     progress("closing the previous month")
-    contender.close(PREVIOUS)
+    contender.close_with_evidence(PREVIOUS)
     check_invoice(contender, previous.close())
     check_limits(contender, MEASURED, [0] * TENANTS)
     progress("ingesting the measured month")
@@ -179,6 +179,10 @@ def measure_jobs(contender: Contender, expected: list[InvoiceLine]) -> Figures:
         time.sleep(WARM_UP_SECONDS)
         progress("closing the measured month")
         closings = repeated(partial(contender.close, MEASURED), partial(contender.reopen, MEASURED))
+        progress("closing it with evidence")
+        reopen = partial(contender.reopen, MEASURED)
+        reopen()
+        with_evidence = repeated(partial(contender.close_with_evidence, MEASURED), reopen)
         progress("backing up")
         backups = repeated(contender.back_up)
         progress("expiring the previous month")
@@ -196,6 +200,7 @@ def measure_jobs(contender: Contender, expected: list[InvoiceLine]) -> Figures:
     p50, p99, longest = np.percentile(during, [50, 99, 100]).tolist()
     return {
         "closing_seconds": statistics.median(end - start for start, end in closings),
+        "evidence_closing_seconds": statistics.median(end - start for start, end in with_evidence),
         "closings": len(closings),
         "spends": len(during),
         "spend_p50_us": p50,
@@ -229,6 +234,7 @@ def measure(contender: Contender, count: int) -> Figures:
     # A collection over the harness's objects would count as a spend's latency.
     gc.freeze()
     figures |= measure_jobs(contender, adjustments + totals)
+    expect("the readings kept", contender.evidence_count(MEASURED), count + count // READINGS_PER_LATE_READING)
     books_bytes = contender.books_bytes()
     figures |= {"disk_bytes": data_bytes + books_bytes, "books_bytes": books_bytes}
     figures |= measure_client(contender, min(count, CLIENT_SAMPLE_READINGS))

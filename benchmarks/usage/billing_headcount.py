@@ -4,6 +4,7 @@ Invariant: every request has an API key.
 """
 
 import contextlib
+import gzip
 import importlib
 import json
 import os
@@ -102,6 +103,15 @@ class HeadcountBilling:
         command += [f"--meter={it}" for it in ("input_tokens", "cost", DISTINCT_USERS)]
         command += [f"--from={START + month * MONTH}", f"--to={START + (month + 1) * MONTH}"]
         self.run(*command)
+
+    def close_with_evidence(self, month: int) -> None:
+        """Every closing keeps its entries."""
+        self.close(month)
+
+    def evidence_count(self, month: int) -> int:
+        (entries,) = BOOKS.glob(f"{month_start(month + 1).date()}T*/entries.ndjson.gz")
+        with gzip.open(entries) as lines:
+            return sum(1 for _ in lines)
 
     def invoice_lines(self) -> list[InvoiceLine]:
         rows = map(json.loads, max(BOOKS.glob("*/totals.ndjson")).read_text().splitlines())

@@ -170,12 +170,23 @@ class PostgresBilling:
             cursor.nextset()
             self.lines = [InvoiceLine(*row) for row in cursor.fetchall()]
 
+    def close_with_evidence(self, month: int) -> None:
+        with self.session.transaction(), self.psycopg.ClientCursor(self.session) as cursor:
+            cursor.execute("set transaction isolation level repeatable read")
+            self.close(month)
+            cursor.execute(SQL["evidence"], {"end": month_start(month + 1)})
+
+    def evidence_count(self, month: int) -> int:
+        query = "select sum(count) from evidence where closing = %s"
+        return int(self.session.execute(query, [month_start(month + 1)]).fetchone()[0])
+
     def invoice_lines(self) -> list[InvoiceLine]:
         return self.lines
 
     def reopen(self, month: int) -> None:
-        self.session.execute("delete from invoice_lines where closing = %s", [month_start(month + 1)])
-        self.session.execute("vacuum invoice_lines")
+        for table in "invoice_lines", "evidence", "closings":
+            self.session.execute(f"delete from {table} where closing = %s", [month_start(month + 1)])
+            self.session.execute(f"vacuum {table}")
 
     def back_up(self) -> None:
         """At the default rate of `headcount backup`."""

@@ -170,6 +170,12 @@ class Contender(Protocol):
     def close(self, month: int) -> None:
         """Closes the month, with adjustments of the earlier ones."""
 
+    def close_with_evidence(self, month: int) -> None:
+        """Closes the month, and also keeps a compressed copy of each newly billed reading."""
+
+    def evidence_count(self, month: int) -> int:
+        """The number of readings that the month's closing has kept."""
+
     def invoice_lines(self) -> list[InvoiceLine]:
         """The lines of the latest closing."""
 

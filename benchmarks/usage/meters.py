@@ -39,6 +39,7 @@ LINE = (
 # The questions that Headcount answers from running totals when they are repeated.
 CACHED = "sum", "odd", "user", "users", "top", "models"
 RESTARTS = 3
+LATE_SEED = 1 << 62
 # The results in units of 0.0001, by question.
 Answers = dict[str, list[int]]
 
@@ -201,12 +202,17 @@ def headcount(options: argparse.Namespace) -> Figures:
 
 
 def closings(options: argparse.Namespace) -> Figures:
-    """Closes each month once it is posted. Nothing changes in earlier ones."""
+    """Closes each month once it is posted. Before the last closing, each earlier month gets `--late` readings."""
     took = []
     with serve(options.program) as service:
         for month in range(options.months):
             events = draw(month, options.events, options.tenants)
             service.post("/readings", bodies(events))
+            late_months = range(month if options.late and month == options.months - 1 else 0)
+            for earlier in late_months:
+                late = columns(draw(earlier, options.late, options.tenants))
+                # No month's bodies have this seed, so the ids are new.
+                service.post("/readings", ndjson(LINE, late[1:], seed=LATE_SEED + earlier))
             service.settle()
             period = ["--from", str(START + month * MONTH), "--to", str(START + (month + 1) * MONTH)]
             flags = ["--meter", "cost", "--meter", "input_tokens", "--by", "model", "--json", *period]
@@ -214,8 +220,11 @@ def closings(options: argparse.Namespace) -> Figures:
             with Path("totals.ndjson").open("w+b") as rows:
                 took.append(seconds(partial(subprocess.run, command, stdout=rows, check=True)))
                 rows.seek(0)
-                costs = (it["value"] for it in map(json.loads, rows) if it["meter"] == "cost")
-                expect("the closed totals", units(costs), answers(events)["models"])
+                costs = [it for it in map(json.loads, rows) if it["meter"] == "cost"]
+            totals = (it["value"] for it in costs if not it["adjustment"])
+            expect("the closed totals", units(totals), answers(events)["models"])
+            adjusted = sum(it["count"] for it in costs if it["adjustment"])
+            expect("the late readings billed", adjusted, options.late * len(late_months))
     return {"first_closing_seconds": took[0], "last_closing_seconds": took[-1]}
 
 
@@ -389,6 +398,7 @@ def main() -> None:
     parser.add_argument("--months", type=int, default=MONTHS)
     parser.add_argument("--events", type=int, default=1_000_000, help="in each month")
     parser.add_argument("--tenants", type=int, default=1_000, help="at most 1,000")
+    parser.add_argument("--late", type=int, default=0, help="for closings: late readings in each open month")
     options = parser.parse_args()
     print(json.dumps(contenders[options.contender](options)))
 

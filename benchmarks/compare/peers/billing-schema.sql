@@ -7,7 +7,9 @@ CREATE TABLE readings (
     id text NOT NULL,
     model text,
     region text,
-    user_id text
+    user_id text,
+    -- Tells the late readings of a closed month from the billed ones. Inserts omit it, so it comes last.
+    posted xid8 NOT NULL DEFAULT pg_current_xact_id()
 );
 
 -- The counter rows of the monthly limits. The free space keeps an update within its page.
@@ -25,6 +27,17 @@ CREATE TABLE invoice_lines (
     count bigint NOT NULL,
     period_total numeric NOT NULL,
     PRIMARY KEY (closing, tenant, meter, model, month)
+);
+
+-- For closings with evidence: the billed readings as a compressed text for each tenant and day.
+CREATE TABLE closings (closing timestamptz PRIMARY KEY, snapshot pg_snapshot NOT NULL);
+CREATE TABLE evidence (
+    closing timestamptz,
+    tenant text,
+    day timestamptz,
+    count bigint NOT NULL,
+    readings text COMPRESSION lz4 NOT NULL,
+    PRIMARY KEY (closing, tenant, day)
 );
 
 -- The benchmark's months have 30 days. The planner inlines this function.

@@ -73,7 +73,7 @@ fn grouped(value: f64) -> String {
 }
 
 /// Each column's heading and its candidate fields. A cell shows the first field that a result has.
-const COLUMNS: [(&str, &[&str]); 99] = [
+const COLUMNS: [(&str, &[&str]); 100] = [
     ("items/s", &["items_per_s"]),
     ("first tenth", &["part_items_per_s/0"]),
     ("last tenth", &["part_items_per_s/9"]),
@@ -127,6 +127,7 @@ const COLUMNS: [(&str, &[&str]); 99] = [
     ("from daily totals, µs", &["daily_page_us"]),
     ("typical tenant's page, µs", &["typical_page_us"]),
     ("closing, s", &["closing_seconds"]),
+    ("with evidence, s", &["evidence_closing_seconds"]),
     ("its adjustments", &["adjustments"]),
     ("p50 µs of spends meanwhile", &["spend_p50_us"]),
     ("their p99 µs", &["spend_p99_us"]),
