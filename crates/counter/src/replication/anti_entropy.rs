@@ -519,14 +519,9 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
         }
     }
 
-    /// Ingests the snapshot of the peer `name`, which must hold at least `holding`. The counter
-    /// becomes complete if `completes` still equals the number of losses that its log has reported.
-    async fn fetch(
-        &self,
-        name: &str,
-        holding: &Requirement,
-        completes: Option<u64>,
-    ) -> Result<(), RoundError> {
+    /// Passes the snapshot of the peer `name` to the counter, except for the keys that the returned
+    /// collector still holds.
+    async fn receive(&self, name: &str) -> Result<SnapshotCollector, RoundError> {
         let fault = |detail: String| RoundError::Peer {
             peer: name.to_owned(),
             detail,
@@ -535,7 +530,6 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
         let peer = peers.find(|peer| peer.name() == name);
         let peer = peer.ok_or_else(|| fault("the peer is no longer reachable".into()))?;
         self.tell(format!("receives a snapshot of {name}"));
-        let started = Instant::now();
         let mut stream = peer
             .snapshot()
             .await
@@ -561,12 +555,28 @@ impl<R: StoreReader, L: Log> AntiEntropy<R, L> {
             }
         }
         decoder.finish().map_err(broken)?;
+        Ok(collector)
+    }
+
+    /// Ingests the snapshot of the peer `name`, which must hold at least `holding`. The counter
+    /// becomes complete if `completes` still equals the number of losses that its log has reported.
+    async fn fetch(
+        &self,
+        name: &str,
+        holding: &Requirement,
+        completes: Option<u64>,
+    ) -> Result<(), RoundError> {
+        let started = Instant::now();
+        let collector = self.receive(name).await?;
         let received = collector.progress();
         self.control.send(Command::Keys(collector.keys)).await?;
         let position = collector.position.unwrap_or_default();
         // Otherwise the peer has lost batches since it reported them.
         if !holding.minus(&position.requirement()).is_empty() {
-            return Err(fault("it lacks batches that the peer had reported".into()));
+            return Err(RoundError::Peer {
+                peer: name.to_owned(),
+                detail: "it lacks batches that the peer had reported".into(),
+            });
         }
         let finish = Command::Finish {
             position,

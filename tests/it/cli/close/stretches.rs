@@ -24,10 +24,11 @@ const MEASURES: &str = "--meter cost:max --meter cost:latest --meter cost:distin
 
 /// `place` is the time, in intervals since May began.
 fn reading(id: u64, place: u64, revision: u64, values: &Value) -> Value {
+    let model = ["l", "s"][id as usize % 2];
     json!({
         "tenant": "a", "id": id.to_string(), "time": MAY_SECONDS + INTERVAL_SECONDS * place,
         "revision": revision, "values": values,
-        "dimensions": {"model": if id % 2 == 0 { "l" } else { "s" }, "user": format!("u{}", id % 5)},
+        "dimensions": {"model": model, "user": format!("u{}", id % 5)},
     })
 }
 
