@@ -6,8 +6,8 @@
 //!
 //! A `survey` compares the service's digests with the `accounts`, which come from each closing's
 //! `index`. For each `tenant` that differs, a `search` finds the periods that have changed, and
-//! each `stretch` in them that must be listed. `diff` matches the list with what is billed, a `tally`
-//! computes the totals, and a `draft` buffers the output.
+//! each `stretch` in them that must be listed. `diff` matches the list with what is billed, a
+//! `tally` computes the totals, and a `draft` buffers the output.
 
 mod bill;
 mod checks;

@@ -15,8 +15,8 @@ use crate::sort::{SORT_BYTES_MAX, Sorter};
 /// The most times of refunds that are remembered.
 const REFUND_TIMES_MAX: usize = 1 << 16;
 
-/// The times of a stretch's refunds. A refund has the time of the line that it cancels, so the lines
-/// of all other times are still billed.
+/// The times of a stretch's refunds. A refund has the time of the line that it cancels, so the
+/// lines of all other times are still billed.
 #[derive(Default)]
 pub(crate) struct RefundTimes(BTreeSet<u64>);
 
