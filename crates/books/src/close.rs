@@ -204,10 +204,14 @@ struct Collector<'a> {
 }
 
 impl Collector<'_> {
-    fn add(&mut self, tenant: String, outcome: Outcome) -> Result<(), Error> {
-        self.tenants_left -= 1;
+    fn report_progress(&self) {
         let stage = format!("{} to go", counted(self.tenants_left, "tenant"));
         (self.on_event)(Event::Stage(&stage));
+    }
+
+    fn add(&mut self, tenant: String, outcome: Outcome) -> Result<(), Error> {
+        self.tenants_left -= 1;
+        self.report_progress();
         match outcome {
             Outcome::Drafted { is_busy: true, .. } if self.is_last_read => {
                 return Err(Error::Busy(tenant));
@@ -366,6 +370,7 @@ async fn close_tenants(
     tasks: BTreeMap<String, Task>,
     collector: &mut Collector<'_>,
 ) -> Result<(), Error> {
+    collector.report_progress();
     let permits = &Semaphore::new(PARALLEL_MAX);
     let tasks = stream::iter(tasks).take_while(|_| ready(!run.is_stopped.load(Ordering::Relaxed)));
     let outcomes = tasks.map(|(name, task)| {
