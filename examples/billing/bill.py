@@ -10,8 +10,10 @@ from pathlib import Path
 from typing import Optional
 
 from books import Books, billed_tenants, timestamp
-from invoices import Closing, Line, local, make_invoices
+from invoices import Closing, Line, local
+from issuing import issue
 from months import billing_months
+from price_list import PLANS, check_settings, plan_fault
 from subscriptions import Subscription, other_spellings, read_histories
 
 # Python's default of 28 digits would round the largest totals.
@@ -47,10 +49,15 @@ def check_rows(books: Books, history: list[Subscription], closings: list[Closing
             warn(books.tenant, f"the fee of {month.start.date()} was issued, but its row ends by the renewal; {remedy}")
 
 
-def issue(books: Books, history: list[Subscription], closings: list[Closing]) -> list[Line]:
-    invoices = make_invoices(books.tenant, history, closings, books.billed(closings))
-    books.issue(invoices)
-    return [line for lines in invoices.values() for line in lines]
+def check_prices() -> None:
+    """A plan with a fault stops only the customers whose rows name that plan."""
+    try:
+        check_settings()
+    except ValueError as error:
+        sys.exit(f"prices.py: {error}")
+    for name, plan in PLANS.items():
+        if fault := plan_fault(plan):
+            print(f"prices.py: plan {name!r}: {fault}", file=sys.stderr)
 
 
 def bill(books: Books, history: list[Subscription], today: date, final_before: Optional[datetime]) -> list[Line]:
@@ -59,7 +66,10 @@ def bill(books: Books, history: list[Subscription], today: date, final_before: O
     check_rows(books, history, closings)
     issue(books, history, closings)
     books.close_due(history, today, final_before)
-    return issue(books, history, books.closings())
+    lines, warnings = issue(books, history, books.closings())
+    for message in warnings:
+        warn(books.tenant, message)
+    return lines
 
 
 def delete_final_entries(root: Path) -> bool:
@@ -85,6 +95,7 @@ def main() -> None:
     if args.final_before and args.final_before.date() > (args.today or date.today()):
         parser.error("--final-before is in the future, and would make every period final")
     decimal.getcontext().prec = PRECISION_DIGITS
+    check_prices()
     try:
         with_books = billed_tenants(args.books)
         histories, errors = read_histories(args.subscriptions.read_bytes(), with_books)

@@ -5,16 +5,26 @@ import json
 import os
 import re
 import subprocess
+from dataclasses import asdict, dataclass
 from datetime import date, datetime, tzinfo
 from pathlib import Path
 from typing import Optional
 from urllib.parse import quote, unquote
 
-from groups import priced_dimensions
-from invoices import Closing, Invoices, changes, local
+from groups import plan_dimensions
+from invoices import PLACEHOLDER_METER, Closing, GroupBy, Invoices, changes, local
 from months import Billed, billing_months
-from prices import GROUP_BY, Plan
+from price_list import GROUP_BY, Plan
 from subscriptions import Subscription
+
+
+@dataclass(frozen=True)
+class Pricing:
+    """pricing.json, which outlasts a deletion of issued.json."""
+
+    group_by: GroupBy
+    # The right amount of each line that an earlier release issued wrongly, by key.
+    due: dict[str, str]
 
 
 def billed_tenants(root: Path) -> set[str]:
@@ -39,8 +49,19 @@ def final_flags(boundaries: list[str], before: datetime, zone: tzinfo) -> list[s
 
 
 def group_by(plan: Plan) -> str:
-    priced = [name for meter, price in plan.tiers.items() for name in priced_dimensions(meter, price)]
-    return ",".join(dict.fromkeys([*GROUP_BY, *priced]))
+    return ",".join(dict.fromkeys([*GROUP_BY, *plan_dimensions(plan.tiers)]))
+
+
+def write_json(path: Path, content: object) -> None:
+    draft = path.with_suffix(f".{os.getpid()}.tmp")
+    try:
+        with draft.open("w") as file:
+            json.dump(content, file)
+            file.flush()
+            os.fsync(file.fileno())
+        draft.replace(path)
+    finally:
+        draft.unlink(missing_ok=True)
 
 
 class Books:
@@ -48,6 +69,7 @@ class Books:
         self.tenant = tenant
         self.folder = root / f"tenant-{quote(tenant, safe='')}"
         self.issued = self.folder / "issued.json"
+        self.pricing = self.folder / "pricing.json"
 
     def closing_paths(self) -> list[Path]:
         return sorted(self.folder.glob("[0-9]*Z"))
@@ -63,7 +85,7 @@ class Books:
             if hashlib.sha256(totals).hexdigest() != manifest["files"]["totals.ndjson"]:
                 raise ValueError("totals.ndjson was changed")
             rows = [json.loads(row) for row in totals.splitlines()]
-            closing = Closing(manifest["from"], manifest["to"], manifest.get("final_before"), rows)
+            closing = Closing(manifest["from"], manifest["to"], manifest["by"], manifest.get("final_before"), rows)
         except (KeyError, TypeError, ValueError) as error:
             raise ValueError(f"{path} is damaged ({error}); restore it from a backup") from None
         if manifest.get("tenant") != self.tenant or manifest.get("version") == 1:
@@ -80,6 +102,16 @@ class Books:
         except (AttributeError, KeyError, TypeError, ValueError) as error:
             raise ValueError(f"{self.issued} is damaged ({error}); restore or delete it") from None
         return issued
+
+    def read_pricing(self) -> Pricing:
+        try:
+            pricing = Pricing(**json.loads(self.pricing.read_bytes())) if self.pricing.exists() else Pricing({}, {})
+            lists = [*pricing.group_by.values(), list(pricing.due.values())]
+            if not all(isinstance(texts, list) and all(isinstance(text, str) for text in texts) for texts in lists):
+                raise ValueError("expected lists of dimensions, and amounts as text")
+        except (AttributeError, TypeError, ValueError) as error:
+            raise ValueError(f"{self.pricing} is damaged ({error}); restore it from a backup") from None
+        return pricing
 
     def billed(self, closings: list[Closing]) -> Billed:
         fees = [line for lines in self.read_issued().values() for line in lines if line["item"] == "fee"]
@@ -98,20 +130,20 @@ class Books:
         closings = self.closings()
         start = closings[-1].end if closings else str(history[0].start)
         boundaries = [*(closing.start for closing in closings), start]
-        # A closing inherits --by, so a plan without groups must clear the groups of a former plan.
-        has_groups = any(group_by(row.plan) for row in history)
         for month in billing_months(history, today, self.billed(closings)):
             if local(start).date() < month.end <= today:
+                meters = list(month.plan.tiers) or ([PLACEHOLDER_METER] if len(boundaries) == 1 else [])
                 boundaries.append(str(month.end))
                 command = ["headcount", "close", f"--tenant={self.tenant}", f"--tz={history[0].zone}"]
-                command += [f"--from={start}", f"--to={month.end}", *(f"--meter={meter}" for meter in month.plan.tiers)]
-                command += [f"--by={group_by(month.plan)}"] if has_groups else []
+                command += [f"--from={start}", f"--to={month.end}", *(f"--meter={meter}" for meter in meters)]
+                # An empty --by clears the dimensions that the closing would inherit.
+                command += [f"--by={group_by(month.plan)}"]
                 command += final_flags(boundaries, final_before, history[0].zone) if final_before else []
                 if subprocess.run([*command, "--", str(self.folder)], stdout=subprocess.DEVNULL).returncode != 0:
                     raise ValueError(f"closing the period up to {month.end} failed; see the error above")
                 start = str(month.end)
 
-    def issue(self, invoices: Invoices) -> None:
+    def issue(self, invoices: Invoices, pricing: Pricing) -> None:
         """Records the invoices, unless they contradict the recorded ones."""
         issued = self.read_issued()
         if changed := changes(issued, invoices):
@@ -120,13 +152,8 @@ class Books:
                 f"{max(issued)[:10]} or later; or delete {self.issued} to accept these differences:"
             )
             raise ValueError("\n  ".join([message, *changed]))
+        # An issued period without its pricing counts as the work of an earlier release, so the pricing goes first.
+        if pricing != self.read_pricing():
+            write_json(self.pricing, asdict(pricing))
         if invoices != issued:
-            draft = self.folder / f"issued.{os.getpid()}.tmp"
-            try:
-                with draft.open("w") as file:
-                    json.dump(invoices, file)
-                    file.flush()
-                    os.fsync(file.fileno())
-                draft.replace(self.issued)
-            finally:
-                draft.unlink(missing_ok=True)
+            write_json(self.issued, invoices)

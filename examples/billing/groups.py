@@ -1,6 +1,5 @@
 """Prices that depend on a dimension, such as the model. A group without a price is an error, never free."""
 
-import re
 from dataclasses import dataclass
 from typing import Optional, Union
 
@@ -17,20 +16,21 @@ class By:
     prices: dict[Optional[str], Price]
 
 
-def priced_dimensions(meter: str, price: Price) -> list[str]:
+def priced_dimensions(price: Price) -> list[str]:
     """The dimensions that a closing must group by, so that the meter can be priced."""
-    if isinstance(price, dict):
-        raise ValueError(f'the prices of {meter} name no dimension; write By("model", {{...}}) in prices.py')
     if not isinstance(price, By):
         return []
-    if re.search(r":(max|latest|distinct:.+)$", meter):
-        raise ValueError(f"only sums have groups; give {meter} one list of tiers in prices.py")
-    return [price.dimension, *(name for inner in price.prices.values() for name in priced_dimensions(meter, inner))]
+    return [price.dimension, *(name for inner in price.prices.values() for name in priced_dimensions(inner))]
 
 
-def group_tiers(price: Price, group: dict[str, Optional[str]]) -> Optional[Tiers]:
-    """The group's tiers, or None if the group has no price."""
+def plan_dimensions(prices: dict[str, Price]) -> list[str]:
+    return [name for price in prices.values() for name in priced_dimensions(price)]
+
+
+def group_tiers(price: Price, group: dict[str, Optional[str]]) -> tuple[Optional[Tiers], list[str]]:
+    """The group's tiers, or None if the group has no price, and the dimensions that led there."""
     if not isinstance(price, By):
-        return price
+        return price, []
     inner = price.prices.get(group.get(price.dimension))
-    return group_tiers(inner, group) if inner else None
+    tiers, names = group_tiers(inner, group) if inner else (None, [])
+    return tiers, [price.dimension, *names]

@@ -1,30 +1,38 @@
 """Prices a customer's closings. Keys are unique, and a later closing changes no line of an earlier one."""
 
-from collections.abc import Container, Iterator
+from collections.abc import Container, Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from decimal import Decimal
 from typing import Any, Optional
 from urllib.parse import urlencode
 
-from groups import group_tiers, priced_dimensions
+from groups import Tiers, group_tiers
 from months import Billed, Month, billing_months
-from prices import GROUP_BY, Plan
+from price_list import Plan
 from subscriptions import Subscription
 
 Line = dict[str, Any]
 # The lines of each closing, by the closing's end.
 Invoices = dict[str, list[Line]]
-# The quantity billed so far, by meter, period and the dimensions that have their own tiers.
-SharedTotals = dict[tuple[Any, ...], Decimal]
+# The GROUP_BY of each period, by the period's start.
+GroupBy = dict[str, list[str]]
+
+# A folder's first closing needs a meter, even if the plan has none.
+PLACEHOLDER_METER = "no-meter"
+NO_PRICE_REMEDY = (
+    "add one to prices.py, even if you have since corrected or voided these readings. "
+    "Their closing is then billed at that price, and the next closing refunds what you corrected"
+)
 
 
 @dataclass(frozen=True)
 class Closing:
-    """`from`, `to` and `final_before` of closing.json, and the rows of totals.ndjson."""
+    """`from`, `to`, `by` and `final_before` of closing.json, and the rows of totals.ndjson."""
 
     start: str
     end: str
+    by: list[str]
     final_before: Optional[str]
     rows: list[dict[str, Any]]
 
@@ -36,7 +44,28 @@ class Charge:
     key_period: str
     quantity: Decimal
     amount: Decimal
+    plan: Plan
+    # A fee has no dimensions, tiers or row of totals.ndjson.
     dimensions: dict[str, str] = field(default_factory=dict)
+    tiers: Tiers = field(default_factory=list)
+    row: Optional[dict[str, Any]] = None
+
+
+@dataclass(frozen=True)
+class Pool:
+    """The usage that goes through one list of tiers together."""
+
+    meter: str
+    period: str
+    group: tuple[tuple[str, Optional[str]], ...]
+
+
+@dataclass(frozen=True)
+class Priced:
+    invoices: Invoices
+    # The charge of each line, by key.
+    charges: dict[str, Charge]
+    totals: dict[Pool, Decimal]
 
 
 def local(boundary: str) -> datetime:
@@ -51,51 +80,59 @@ def fees(closing: Closing, months: list[Month]) -> Iterator[Charge]:
         start = month.start.isoformat()
         # The first fee's key depends only on the closing, so a corrected start date cannot bill the fee again.
         key_period = closing.start if number == 0 else start
-        yield Charge("fee", start, key_period, Decimal(1), month.plan.monthly_fee)
+        yield Charge("fee", start, key_period, Decimal(1), month.plan.monthly_fee, month.plan)
 
 
-def group_plan(plan: Plan, row: dict[str, Any]) -> Plan:
-    """The plan, narrowed to the tiers of the row's meter and group."""
+def plans_until(months: list[Month], start: str) -> list[Plan]:
+    """The plans of the months so far. The last one prices the period that has this start."""
+    return [month.plan for month in months if month.start <= local(start)]
+
+
+def describe(group: Iterable[tuple[str, Optional[str]]]) -> str:
+    values = ", ".join(f"{name}={value!r}" for name, value in group)
+    return f" with {values}" if values else ""
+
+
+def find_tiers(plan: Plan, row: dict[str, Any], group_by: list[str]) -> tuple[Tiers, Pool]:
+    """Only GROUP_BY and the dimensions that select the row's price separate a pool, whatever else splits the rows."""
     meter, group = row["meter"], row["dimensions"]
-    names = dict.fromkeys(priced_dimensions(meter, plan.tiers[meter]))
-    tiers = group_tiers(plan.tiers[meter], group)
+    tiers, names = group_tiers(plan.tiers[meter], group)
     if tiers is None:
-        values = ", ".join(f"{name}={group.get(name)!r}" for name in names)
-        message = f"the plan of {row['from'][:10]} has no price for {meter} with {values}; add one to prices.py"
-        if not names.keys() <= group.keys():
+        values = describe((name, group.get(name)) for name in names)
+        message = f"the plan of {row['from'][:10]} has no price for {meter}{values}; {NO_PRICE_REMEDY}"
+        if not group.keys() >= set(names):
             message += f". That period was closed without --by {','.join(names)}; new prices need a new plan and row"
         raise ValueError(message)
-    return replace(plan, tiers={meter: tiers})
+    separating = [name for name in group if name in names or name in group_by]
+    return tiers, Pool(meter, row["from"], tuple((name, group[name]) for name in sorted(separating)))
 
 
-def tier_total(plan: Plan, row: dict[str, Any], shared: SharedTotals) -> Decimal:
-    """The quantity that the row's tiers have reached. Groups that only another meter's prices need share tiers."""
-    priced = {meter: priced_dimensions(meter, price) for meter, price in plan.tiers.items()}
-    foreign = {name for names in priced.values() for name in names} - {*GROUP_BY, *priced[row["meter"]]}
-    if foreign.isdisjoint(row["dimensions"]):
-        return Decimal(row["period_total"])
-    key = (row["meter"], row["from"], frozenset(pair for pair in row["dimensions"].items() if pair[0] not in foreign))
-    shared[key] = shared.get(key, Decimal(0)) + Decimal(row["value"])
-    return shared[key]
-
-
-def usage(closing: Closing, months: list[Month], shared: SharedTotals) -> Iterator[Charge]:
+def usage(closing: Closing, months: list[Month], group_by: GroupBy, totals: dict[Pool, Decimal]) -> Iterator[Charge]:
     """An adjustment is priced with its own period's plan, in the tiers that this period has reached."""
     for row in closing.rows:
-        meter, value, total = row["meter"], Decimal(row["value"]), Decimal(row["period_total"])
-        if not value and not total:
+        meter, period, value = row["meter"], row["from"], Decimal(row["value"])
+        if not value:
             continue
-        *former_plans, plan = [month.plan for month in months if month.start <= local(row["from"])]
+        *former_plans, plan = plans_until(months, period)
         if meter in plan.tiers:
-            total = tier_total(plan, row, shared)
-            plan = group_plan(plan, row)
-            if value:
-                amount = plan.price(meter, total) - plan.price(meter, total - value)
-                dimensions = {name: text for name, text in row["dimensions"].items() if text is not None}
-                yield Charge(meter, row["from"], row["from"], value, amount, dimensions)
+            tiers, pool = find_tiers(plan, row, group_by[period])
+            total = totals[pool] = totals.get(pool, Decimal(0)) + value
+            narrowed = replace(plan, tiers={meter: tiers})
+            amount = narrowed.price(meter, total) - narrowed.price(meter, total - value)
+            dimensions = {name: text for name, text in row["dimensions"].items() if text is not None}
+            yield Charge(meter, period, period, value, amount, plan, dimensions, tiers, row)
         # The books go on closing a former plan's meters, which the customer no longer pays for.
-        elif value and not any(meter in former.tiers for former in former_plans):
-            raise ValueError(f"the plan of {row['from'][:10]} has no price for {meter}; add one to prices.py")
+        elif meter != PLACEHOLDER_METER and not any(meter in former.tiers for former in former_plans):
+            raise ValueError(f"the plan of {period[:10]} has no price for {meter}; {NO_PRICE_REMEDY}")
+
+
+def negative_totals(totals: dict[Pool, Decimal]) -> Iterator[str]:
+    for pool, total in totals.items():
+        if total < 0:
+            yield (
+                f"{pool.meter}{describe(pool.group)} is negative ({total:f}) in the period from {pool.period[:10]}, "
+                "and is priced as 0; to refund usage, date the negative reading in the period of that usage"
+            )
 
 
 def unique_key(tenant: str, closing: Closing, charge: Charge, taken: Container[str]) -> str:
@@ -111,9 +148,9 @@ def unique_key(tenant: str, closing: Closing, charge: Charge, taken: Container[s
     return key
 
 
-def make_invoices(tenant: str, history: list[Subscription], closings: list[Closing], billed: Billed) -> Invoices:
+def closed_months(history: list[Subscription], closings: list[Closing], billed: Billed) -> list[Month]:
     if not closings:
-        return {}
+        return []
     if local(closings[0].start).date() != history[0].start:
         raise ValueError(
             f"the books start on {closings[0].start[:10]}, but the first row on {history[0].start}; "
@@ -122,13 +159,15 @@ def make_invoices(tenant: str, history: list[Subscription], closings: list[Closi
     months = list(billing_months(history, local(closings[-1].end).date(), billed))
     # Books that were opened during the day still owe the first fee.
     months[0] = replace(months[0], start=local(closings[0].start))
-    invoices: Invoices = {closing.end: [] for closing in closings}
-    keys: set[str] = set()
-    shared: SharedTotals = {}
+    return months
+
+
+def make_invoices(tenant: str, months: list[Month], closings: list[Closing], group_by: GroupBy) -> Priced:
+    priced = Priced({closing.end: [] for closing in closings}, {}, {})
     for closing in closings:
-        for charge in [*fees(closing, months), *usage(closing, months, shared)]:
+        for charge in [*fees(closing, months), *usage(closing, months, group_by, priced.totals)]:
             line: Line = {
-                "key": unique_key(tenant, closing, charge, keys),
+                "key": unique_key(tenant, closing, charge, priced.charges),
                 "tenant": tenant,
                 "invoice": closing.end[:10],
                 "item": charge.item,
@@ -138,15 +177,18 @@ def make_invoices(tenant: str, history: list[Subscription], closings: list[Closi
             }
             if charge.dimensions:
                 line["dimensions"] = charge.dimensions
-            keys.add(line["key"])
-            invoices[closing.end].append(line)
-    return invoices
+            priced.charges[line["key"]] = charge
+            priced.invoices[closing.end].append(line)
+    return priced
+
+
+def amounts(invoices: Iterable[list[Line]]) -> dict[str, str]:
+    return {line["key"]: line["amount"] for lines in invoices for line in lines}
 
 
 def changes(issued: Invoices, current: Invoices) -> list[str]:
     """Describes each line that an issued invoice would gain, lose or reprice."""
-    before = {line["key"]: line["amount"] for lines in issued.values() for line in lines}
-    after = {line["key"]: line["amount"] for end in issued for line in current.get(end, [])}
+    before, after = amounts(issued.values()), amounts(current.get(end, []) for end in issued)
     return [
         f"{key}: {before.get(key, 'no line')} becomes {after.get(key, 'no line')}"
         for key in before | after

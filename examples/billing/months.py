@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from datetime import date, datetime, time, timedelta, timezone
 from zoneinfo import ZoneInfo
 
-from prices import Plan
+from price_list import Plan
 from subscriptions import Subscription
 
 # A payment provider may record the end of a subscription this long after the renewal.

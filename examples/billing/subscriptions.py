@@ -10,7 +10,7 @@ from functools import cache
 from typing import Optional
 from zoneinfo import ZoneInfo, available_timezones
 
-from prices import DEFAULT_PLAN, PLANS, Plan
+from price_list import DEFAULT_PLAN, PLANS, Plan, plan_fault
 from spreadsheet import parse_date, read_table, trim
 
 REQUIRED_COLUMNS = ["tenant", "start", "tz", "cancelled"]
@@ -76,6 +76,8 @@ def parse_row(header: list[str], cells: list[str], line: int) -> Subscription:
     plan = PLANS.get(name) or PLANS.get(name.lower())
     if not plan:
         raise ValueError(f"unknown plan {name!r}; prices.py has {', '.join(PLANS)}")
+    if plan_fault(plan):
+        raise ValueError(f"the plan {name!r} has a fault; correct prices.py as described above")
     return Subscription(start, zone, cancelled, plan, started.time(), ignored_plan(row, line))
 
 
