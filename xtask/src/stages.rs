@@ -163,7 +163,7 @@ const STAGES: [Stage; 42] = [
     ("rabbitmq-3", All, "rabbitmq promtool http-clients"),
     ("rabbitmq-4", All, "rabbitmq-4 promtool http-clients"),
     ("cluster-variants", All, "rabbitmq-4 haproxy"),
-    ("cluster-long", All, "rabbitmq-4 promtool"),
+    ("cluster-long", All, "rabbitmq-4 promtool http-clients"),
     ("kubernetes", All, "rabbitmq kubernetes"),
     ("torture", All, "rabbitmq-4"),
     ("instructions", All, "valgrind"),

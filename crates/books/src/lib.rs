@@ -21,6 +21,7 @@ mod service;
 mod sort;
 mod spool;
 
+pub use bill::reservations::OPEN_DIMENSION;
 pub use close::{Event, Options, close, close_within};
 pub use error::Error;
 pub use folder::Closing;

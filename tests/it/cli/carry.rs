@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::export::{failure, output, parsed};
+use super::export::{at, failure, output, parsed};
 use super::load::{Server, answer, file, server};
 use crate::node::Node;
 use crate::storage::backup::assert_output;
@@ -133,6 +133,65 @@ fn nothing_is_written_before_the_guards_and_the_confirmation() {
     load(url, [1, 2].map(huge));
     failure(url, &carry, "too large");
     assert_eq!(listed(url).len(), before.len() + 2);
+}
+
+/// The cautions of a dry run in JSON, and its warnings in the text.
+fn cautions(url: &str, before: usize, flag: &str) -> (Value, Vec<String>) {
+    let dry_run = expire(before, &format!("--carry {flag} --dry-run"));
+    let carried = &parsed(&output(url, &format!("{dry_run} --json")))["carried"][0];
+    let text = output(url, &dry_run);
+    let warnings = text.lines().filter(|line| line.starts_with("Warning"));
+    (
+        json!([carried["open_reservations"], carried["merged_dimensions"]]),
+        warnings.map(str::to_owned).collect(),
+    )
+}
+
+#[test]
+fn the_plan_warns_of_the_open_reservations_that_it_would_carry() {
+    let node = fill(Node::start(&[DIVIDED]));
+    let url = node.url();
+    let reserved = |tenant, on| {
+        let mut estimate = row(tenant, "ann", on, 40);
+        estimate["dimensions"]["headcount_reserved"] = json!(true);
+        estimate
+    };
+    let [mut settled, mut of_tokens] = ["acme", "zeta"].map(|tenant| reserved(tenant, 1));
+    of_tokens["values"] = json!({"tokens": 40});
+    let open = [("hooli", 1), ("initech", 2), ("hooli", 3)].map(|(name, on)| reserved(name, on));
+    load(url, open.into_iter().chain([settled.clone(), of_tokens]));
+    (settled["revision"], settled["dimensions"]) = (json!(2), json!({"user": "ann"}));
+    load(url, [settled]);
+
+    let (found, warnings) = cautions(url, 3, "credits:user");
+    assert_eq!((found, warnings.len()), (json!(["2", []]), 1));
+    assert!(warnings[0].contains("open reservations permanent (2 in"));
+    let ran = at(url, &expire(3, "--carry credits:user"));
+    assert!(ran.status.success() && ran.stderr.contains(&warnings[0]));
+}
+
+#[test]
+fn the_plan_names_the_dimensions_that_it_would_merge_for_the_first_time() {
+    let node = fill(Node::start(&[DIVIDED]));
+    let url = node.url();
+    let with_model = |on| {
+        let mut reading = row("hooli", "ann", on, 7);
+        reading["dimensions"]["model"] = json!("large");
+        reading
+    };
+    load(url, [1, 2, 3].map(with_model));
+    let (found, warnings) = cautions(url, 2, "credits");
+    assert_eq!(found, json!(["0", ["model", "user"]]));
+    assert!(warnings[0].ends_with(": model, user."), "{warnings:?}");
+    assert!(cautions(url, 2, "credits:user,model").1.is_empty());
+
+    let failing = relay(&node, |earlier| earlier < 2);
+    let first = expire(2, "--carry credits:user --retry-for-s=0");
+    failure(&failing.url, &first, "503");
+    assert_eq!(cautions(url, 2, "credits:user").0, json!(["0", ["model"]]));
+    output(url, &first);
+    assert_eq!(cautions(url, 3, "credits:user"), (json!(["0", []]), vec![]));
+    assert_eq!(cautions(url, 3, "credits").0, json!(["0", ["user"]]));
 }
 
 #[test]

@@ -163,6 +163,27 @@ fn the_retention_job_is_safe_to_repeat_after_a_crash() {
 }
 
 #[test]
+fn the_retention_job_carries_no_abandoned_estimate_and_spares_running_calls() {
+    let (setup, _) = RETENTION.split_once("```sh\nsh retain.sh").expect("a run");
+    let shell = follow(setup);
+    for (credits, time) in [
+        (1_000, "2024-05-21T09:00:00Z"),
+        (200, "2025-06-15T09:00:00Z"),
+        (4, "2025-06-30T21:59:00Z"),
+    ] {
+        let estimate = serde_json::json!({
+            "tenant": "hooli", "id": time, "time": time, "values": {"credits": credits},
+            "dimensions": {"headcount_reserved": "true"},
+        });
+        shell.run(&format!("echo '{estimate}' | headcount load --readings"));
+    }
+    let told = shell.run("sh retain.sh 2025-07-01 2>&1");
+    assert!(!told.contains("open reservations"), "{told}");
+    let read = "headcount usage hooli --meter credits --from 2024-06-01 --tz Europe/Berlin --json";
+    assert_eq!(shell.run(&format!("{read} | jq -r .total")), "-58.5\n");
+}
+
+#[test]
 fn the_guide_to_undoing_is_true() {
     follow(include_str!("../../../docs/guides/undoing.md"));
 }

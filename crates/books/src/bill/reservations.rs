@@ -7,7 +7,7 @@ use headcount_model::Decimal;
 use crate::format::line::Entry;
 
 /// The dimension that is `true` until a settlement or a sweep replaces the estimate.
-pub(crate) const OPEN_DIMENSION: &str = "headcount_reserved";
+pub const OPEN_DIMENSION: &str = "headcount_reserved";
 
 pub(crate) fn is_open(entry: &Entry<'_>) -> bool {
     entry.dimension(OPEN_DIMENSION) == "true"

@@ -15,7 +15,7 @@ use crate::cli::usage::with_commas;
 const CONSEQUENCES: &str = "\
 This cannot be undone. Periods that begin before the horizon can no longer be read.
 The service does not know your books: close and finalize those periods first (close --final-before).
-Limits without `from`, such as prepaid credits, stop working: their spends get 410.";
+A limit without `from` gets 410. The Python and TypeScript clients add `from` to a balance limit.";
 
 /// A meter's amounts in a period, over all tenants.
 #[derive(Default)]
@@ -135,7 +135,9 @@ impl Plan {
             Err(why) => format!("The amounts are unknown, because {why}.\n"),
         };
         let current = current.unwrap_or_default();
-        format!("{current}New horizon: {horizon}\n\n{amounts}\n{CONSEQUENCES}")
+        let carried = self.carried().into_iter();
+        let cautions = String::from_iter(carried.map(|it| it.cautions.text(&it.flag)));
+        format!("{current}New horizon: {horizon}\n\n{amounts}\n{cautions}{CONSEQUENCES}")
     }
 
     pub(super) fn json(&self) -> Value {
@@ -191,6 +193,8 @@ fn carried_json(wallets: &Wallets) -> Value {
         "meter": wallets.flag.meter,
         "balances": wallets.tally.named.iter().map(balance).collect::<Value>(),
         "more_balances": wallets.tally.unnamed,
+        "open_reservations": wallets.cautions.open_reservations.to_string(),
+        "merged_dimensions": wallets.cautions.merged_dimensions,
     })
 }
 

@@ -3,6 +3,7 @@
 //! Invariant: the service's readings are the only state, so any run continues any other. A carry
 //! succeeds only if a last read of all wallets finds nothing to change.
 
+mod cautions;
 mod flag;
 mod pairs;
 mod post;
@@ -15,6 +16,7 @@ use std::collections::BTreeMap;
 use headcount_client::MeterNames;
 use headcount_model::{DIMENSIONS_MAX, Decimal};
 
+use self::cautions::Cautions;
 pub(super) use self::flag::Carry;
 use self::pairs::{Balance, Planner};
 use self::post::{Carried, Poster};
@@ -58,6 +60,8 @@ pub(super) struct Wallets {
     /// The dimensions of the previous carry that the flag lacks.
     pub dropped: Vec<String>,
     pub tally: Tally,
+    /// Empty unless the carry is requested.
+    pub cautions: Cautions,
     history: History,
 }
 
@@ -81,6 +85,10 @@ impl Wallets {
             meter: names.meter.clone(),
             dimensions: previous().collect(),
         });
+        let cautions = match requested {
+            Some(flag) => Cautions::read(service, flag, names, &history).await?,
+            None => Cautions::default(),
+        };
         let mut wallets = Self {
             dropped: previous()
                 .filter(|name| !flag.dimensions.contains(name))
@@ -88,6 +96,7 @@ impl Wallets {
             flag,
             is_requested: requested.is_some(),
             tally: Tally::default(),
+            cautions,
             history,
         };
         wallets.tally = wallets.pass(service, None).await?;
