@@ -5,8 +5,15 @@
 const DAY_MS = 86_400_000;
 /** Above the number of zones. A format is cached because it is slow to build. */
 const FORMATS_MAX = 1000;
-/** The service takes an offset as a zone, but `Intl` only does from Node.js 22 on. */
+/** The service refuses an offset, but an offset has only one meaning, and programs for release 0.8 may pass one. */
 const FIXED_OFFSET = /^([+-])([01]\d|2[0-3]):?([0-5]\d)$/;
+/** Besides names, `Intl` takes further forms of offsets from Node.js 22 on. */
+const NAME = /^[a-z]/i;
+/** ICU's names that IANA lacks. They include Java's abbreviations, where BST is Dhaka and AST is Anchorage. */
+const ICU_ONLY = /^(?:[a-z]{3}|SystemV\/.*|US\/Pacific-New|Canada\/East-Saskatchewan|Etc\/Unknown)$/i;
+const IANA_THREE_LETTERS = /^(?:CET|EET|EST|GMT|HST|MET|MST|PRC|ROC|ROK|UCT|UTC|WET)$/i;
+/** IANA's placeholder, which has the offset 0 and which `Intl` may lack. */
+const FACTORY = /^Factory$/i;
 const formats = new Map<string, Intl.DateTimeFormat>();
 
 interface Span {
@@ -28,13 +35,16 @@ export function monthOf(timeMs: number, tz: string, day: number): Span {
   );
 }
 
+/** Takes the names that the service takes: IANA's zones and links, in any case. */
 function zoneFormat(tz: string): Intl.DateTimeFormat {
   let format = formats.get(tz);
   if (format) return format;
+  const unknown = `unknown time zone "${tz}"; use an IANA name, such as Europe/Berlin`;
+  if (!NAME.test(tz) || (ICU_ONLY.test(tz) && !IANA_THREE_LETTERS.test(tz))) throw new RangeError(unknown);
   try {
-    format = new Intl.DateTimeFormat("en-US", { timeZone: tz, timeZoneName: "longOffset" });
+    format = new Intl.DateTimeFormat("en-US", { timeZone: FACTORY.test(tz) ? "UTC" : tz, timeZoneName: "longOffset" });
   } catch (cause) {
-    throw new RangeError(`unknown time zone "${tz}"; use an IANA name, such as Europe/Berlin`, { cause });
+    throw new RangeError(`${unknown}, and update the runtime if the zone is new`, { cause });
   }
   if (formats.size < FORMATS_MAX) formats.set(tz, format);
   return format;

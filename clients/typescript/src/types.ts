@@ -314,7 +314,7 @@ export interface SpendResult {
   mayCount: boolean;
 }
 
-/** The default of `tz` is UTC. */
+/** `tz` is an IANA name, not an abbreviation such as `BST`. Its default is UTC. */
 export type DailyOptions = Pick<Limit, "tz" | "where" | "measure" | "of">;
 
 export interface MonthlyOptions extends DailyOptions {

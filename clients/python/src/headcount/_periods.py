@@ -7,23 +7,32 @@ from __future__ import annotations
 
 from calendar import monthrange
 from datetime import date, datetime, timedelta, timezone, tzinfo
-from zoneinfo import ZoneInfo
+from functools import cache
+from zoneinfo import ZoneInfo, available_timezones
 
 
 def zone(tz: str | None) -> tzinfo:
+    """Return the zone of a name that the service takes, which is IANA's in any case, or of a fixed offset."""
     # UTC must work on a system without a time zone database.
-    if tz is None or tz == "UTC":
+    if tz is None or (isinstance(tz, str) and tz.lower() == "utc"):
         return timezone.utc
     if not isinstance(tz, str):
         raise TypeError(f'tz must be a name such as "Europe/Berlin", not {type(tz).__name__}')
     try:
+        # The service refuses an offset, but an offset has only one meaning, and programs for release 0.8 may pass one.
         offset = datetime.strptime(tz, "%z").tzinfo if tz.startswith(("+", "-")) else None
-        return offset or ZoneInfo(tz)
+        return offset or ZoneInfo(_iana_names()[tz.lower() if tz.isascii() else tz])
     except (KeyError, ValueError, OSError):
         raise ValueError(
             f'unknown time zone {tz!r:.80}; use a name such as "Europe/Berlin", '
             "and install the package tzdata if this system has no time zone database"
         ) from None
+
+
+@cache
+def _iana_names() -> dict[str, str]:
+    """Map lower case to IANA's spelling. `ZoneInfo` alone opens any file of the system, even the machine's own zone."""
+    return {name.lower(): name for name in available_timezones() - {"localtime"}}
 
 
 def containing(time: datetime, tz: str | None, first_day: int | None) -> tuple[datetime, datetime]:
