@@ -74,10 +74,9 @@ def test_names_that_compare_equal_keep_their_spelling(offline: Callable[[str], o
     """)
 
 
-def test_a_record_is_posted_as_if_it_were_encoded_again(offline: Callable[[str], object]) -> None:
+def test_a_record_is_posted_as_it_was_written(offline: Callable[[str], object]) -> None:
     offline(r"""
         import json, random, zlib
-        from unittest.mock import patch
         from headcount import _records
         from headcount._delivery import line
 
@@ -91,28 +90,16 @@ def test_a_record_is_posted_as_if_it_were_encoded_again(offline: Callable[[str],
 
         def read(*items):
             rows, damaged = _records.decode(b"".join(b"\n%08x %b\n" % (zlib.crc32(it), it) for it in items))
-            posted = [json.loads(line(row).encode("ascii"), object_pairs_hook=list) for row in rows]
-            return [(*row[:2], getattr(row[2], "time", row[2])) for row in rows], posted, damaged
+            return [(*row[:2], row[2].time, line(row).encode()) for row in rows], damaged
 
-        insertions = [b"", b'"', b"\\", b",", b"}", b"0", b" ", b"\xff", "é".encode(), b'"a":"1","a":"2",', b'"b":1,']
-        replacements = [(b"{}", b"[]"), (b'"7"', b"7"), (b'"7"', b'"07"'), (b"{}", b'{"a":["1"]}')]
-        replacements += [(b"{}", b'{"a":"1","a":"2"}'), (b'"id"', b'"more":1,"id"')]
-        verbatim = 0
         for _ in range(500):
             item = {"tenant": text(), "id": text(), "time": text(), "values": texts(), "dimensions": texts()}
             whole = json.dumps({**item, "revision": str(seeded.choice([0, 7, 2**63 - 1]))}).encode()
-            verbatim += _records._is_verbatim(json.loads(whole), whole)
-            edited = [whole.replace(*it) for it in replacements]
-            for insertion in insertions:
-                at = seeded.randrange(len(whole) + 1)
-                edited.append(whole[:at] + insertion + whole[at + seeded.randrange(2) :])
-            for record in edited:
-                with patch.object(_records, "_is_verbatim", lambda *_: False):
-                    plain = read(record, whole)
-                assert read(record, whole) == plain, record
-            # Two items in one record must not pair the later items with the wrong texts.
-            assert read(whole + b"," + whole, whole) == (*read(whole)[:2], 1)
-        assert verbatim > 250, verbatim
+            posted = item["tenant"], item["id"], item["time"], whole
+            assert read(whole, whole) == ([posted, posted], 0)
+            # A record that is not one item must neither stop the others, nor pair them with the wrong texts.
+            for other in b"", b"7", b"[]", b"{}", b"\xff", whole[: seeded.randrange(len(whole))], whole + b"," + whole:
+                assert read(other, whole) == ([posted], 1), other
     """)
 
 

@@ -74,6 +74,31 @@ def test_the_other_language_delivers_after_kill_9(start, language, spool, servic
     assert [day["count"] for day in days] == [1, 0]
 
 
+def test_records_of_earlier_releases_are_delivered_whole(start, spool, proxy, service):
+    # Both clients wrote these bytes in each release from 0.5 to 0.8.
+    items = rb"""
+f74309ac {"tenant":"a","id":"py"}
+9a4d34b2 {"tenant":"a","id":"py-dated","time":"2025-05-01T12:00:00+00:00"}
+75b61b2d {"tenant":"a","id":"ts"}
+7583783c {"tenant":"a","id":"ts-dated","time":"2025-05-01T12:00:00.000Z"}
+"""
+    rest = rb""","dimensions":{"m":"\u00e9\"\ud83d\ude00"},"revision":"7"}"""
+    readings = [
+        b'\nc6cde98e {"tenant":"a","id":"py","time":"2025-05-01T12:00:00+00:00","values":{"cost":"1.5E+3"}%b\n' % rest,
+        b'\ncea3968a {"tenant":"a","id":"ts","time":"1746100800","values":{"cost":"0.25"}%b\n' % rest,
+    ]
+    leave(spool, proxy, {"items.open": [items], "readings.open": readings})
+    assert start()("flush") is None
+    assert names(spool) == ["spool.json"] and service.count("a") == 4
+    day = {"from": "2025-05-01", "to": "2025-05-02"}
+    assert service.http.get("/items/a/usage", params=day).json()["total"] == 2
+    stored = service.http.get("/items/a/readings", params=day).json()["readings"]
+    assert {it["id"]: (it["values"], it["dimensions"], it["revision"]) for it in stored} == {
+        "py": ({"cost": "1500"}, {"m": 'é"😀'}, 7),
+        "ts": ({"cost": "0.25"}, {"m": 'é"😀'}, 7),
+    }
+
+
 def test_torn_and_damaged_records_spoil_no_others(start, spool, proxy):
     seeded = random.Random(67)
     client, whole = start(), set()
