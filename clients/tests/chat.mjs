@@ -22,6 +22,9 @@ async function* events(body) {
 async function* answer(call, content, signal) {
   const reply = await fetch(modelUrl, { method: "POST", body: JSON.stringify({ messages: [{ content }] }), signal });
   if (!reply.ok) throw new Error("the model has refused");
+  call.add({ tokens: Math.floor(content.length / 4) });
+  // This sends the response's headers.
+  yield "";
   for await (const { choices, usage, error } of events(reply.body)) {
     if (error) throw new Error(error.message);
     call.add({ tokens: choices.length });

@@ -22,17 +22,22 @@ from harness import WAIT_MAX_S, Proxy, Service, until
 from test_hosts import running
 from test_reserve_python import CANCELLED, OPEN, settled, stored
 
+# The servers take four characters for a token, so a prompt has 100 tokens.
+PROMPT_CHARS = 400
+
 
 class Model(BaseHTTPRequestHandler):
     """Streams three chunks, and then a usage of 200 tokens. The prompt chooses a fault."""
 
     def do_POST(self) -> None:
-        prompt = json.loads(self.rfile.read(int(self.headers["Content-Length"])))["messages"][0]["content"]
+        prompt = json.loads(self.rfile.read(int(self.headers["Content-Length"])))["messages"][0]["content"].strip()
         if prompt == "reject":
             return self.send_error(400)
         self.send_response_only(200)
         self.send_header("Content-Type", "text/event-stream")
         self.end_headers()
+        if prompt == "think":
+            self.server.resume.wait()
         for letter in "abc":
             self.event(choices=[{"index": 0, "delta": {"content": letter + "\n"}}])
         if prompt == "break":
@@ -46,17 +51,21 @@ class Model(BaseHTTPRequestHandler):
             self.wfile.write(f"data: {json.dumps(data)}\n\n".encode())
 
 
+def question(tenant: str, prompt: str) -> dict[str, str]:
+    return {"tenant": tenant, "user": "ann", "prompt": prompt.ljust(PROMPT_CHARS)}
+
+
 class Chat(NamedTuple):
     process: Popen
     http: httpx.Client
     resume: threading.Event
 
     def ask(self, tenant: str, prompt: str = "hello") -> httpx.Response:
-        return self.http.post("/chat", params={"tenant": tenant, "user": "ann", "prompt": prompt})
+        return self.http.post("/chat", params=question(tenant, prompt))
 
     @contextlib.contextmanager
     def paused(self, tenant: str) -> Iterator[Iterator[str]]:
-        with self.http.stream("POST", "/chat", params={"tenant": tenant, "user": "ann", "prompt": "pause"}) as response:
+        with self.http.stream("POST", "/chat", params=question(tenant, "pause")) as response:
             lines = response.iter_lines()
             assert [next(lines) for _ in range(3)] == ["a", "b", "c"]
             yield lines
@@ -116,12 +125,15 @@ class Scenarios(ABC):
             chat.ask("broken", "break")
         with chat.paused("left"):
             assert stored(service, "left") == [OPEN]
-        bills = {"whole": settled(200), "rejected": CANCELLED, "broken": settled(3), "left": settled(3)}
+        with chat.http.stream("POST", "/chat", params=question("impatient", "think")):
+            assert stored(service, "impatient") == [OPEN]
+        bills = {"whole": settled(200), "rejected": CANCELLED, "broken": settled(103)}
+        bills |= {"left": settled(103), "impatient": settled(100)}
         until(lambda: all(stored(service, tenant) != [OPEN] for tenant in bills))
         assert [stored(service, tenant) for tenant in bills] == [[bill] for bill in bills.values()]
         with chat.paused("deploy"):
             chat.stop()
-        assert stored(service, "deploy") == [settled(3)]
+        assert stored(service, "deploy") == [settled(103)]
 
     def test_every_call_that_fits_is_served(self, start: Start, service: Service) -> None:
         chat = start(Settings(max=7800, holds_settlements=True))
@@ -163,4 +175,4 @@ class Scenarios(ABC):
         chat.stop()
         months = {"from": "2025-05-01", "to": "2025-07-01", "step": "month", "tz": "Europe/Berlin"}
         buckets = service.http.get("/items/a/meters/tokens", params=months).json()["buckets"]
-        assert [it["value"] for it in buckets] == ["3", "200"]
+        assert [it["value"] for it in buckets] == ["103", "200"]

@@ -31,6 +31,46 @@ def test_readme_of_typescript(app, proxy, tmp_path):
     assert printed == re.findall(r"// prints (.*)", code)
 
 
+def test_streams_of_the_typescript_readme_bill_the_prompt_after_a_disconnect(app, proxy):
+    blocks = re.findall(r"```ts\n(.*?)```", (ROOT / "clients/typescript/README.md").read_text(), re.S)
+    recipes = "".join(block for block in blocks if "client.reserve(" in block)
+    recipes, models = re.subn(r"(?m)^const model = .*", "", re.sub(r"(?m)^console\.log.*", "", recipes))
+    assert models == 1
+    recipes = recipes.replace('monthly("tokens", 1000', 'monthly("tokens", 9000')
+    (app / "streams.mts").write_text(f"""
+        import {{ Client, LimitExceeded, monthly }} from "headcount";
+        const client = new Client("{proxy.url}");
+        let model: (text: string) => Promise<Iterable<string> | AsyncIterable<string>>;
+        {recipes}
+        let before = 0;
+        async function printBill() {{
+          const total = Number((await client.meter("initech", "tokens", {{ from: "2025-01-01" }})).total);
+          console.log(total - before);
+          before = total;
+        }}
+        model = () => Promise.reject(new Error("refused"));
+        await chat(200).catch(printBill);
+        await (await handler()).text().catch(printBill);
+        for (const chunks of [0, 5]) {{
+          model = async () => (function* () {{ yield* "a".repeat(chunks); throw new Error("reset"); }})();
+          await chat(200).catch(printBill);
+        }}
+        // The user leaves before the first chunk, which the provider then sends.
+        let left = () => {{}};
+        const hasLeft = new Promise<void>((resolve) => (left = resolve));
+        model = async () => (async function* () {{ await hasLeft; for (;;) yield "a"; }})();
+        await (await handler()).body?.cancel();
+        await new Promise((resolve) => setTimeout(resolve));
+        left();
+        await new Promise((resolve) => setTimeout(resolve));
+        await printBill();
+        await client.close();
+    """)
+    flags = ["--strict", "--skipDefaultLibCheck", "--target", "es2022", "--module", "nodenext"]
+    run(TARGET / "tools/web/node_modules/.bin/tsc", *flags, "streams.mts", cwd=app)
+    assert run(NODE, app / "streams.mjs").stdout.split() == ["0", "0", "100", "105", "101"]
+
+
 def test_readme_of_rust(proxy):
     assert (ROOT / "crates/client/examples/client_readme.rs").read_text().endswith(readme("crates/client", "rust"))
     run(EXAMPLES / "client_readme", env={**os.environ, "HEADCOUNT_URL": proxy.url})

@@ -1,6 +1,6 @@
 """The Python examples and the sweep of docs/guides/limits.md.
 
-Invariant: the code comes from the guide. Only the service's address and the sweep's date are replaced.
+Invariant: the code comes from the guide. Only addresses, dates, the cap's period and the model's stream are replaced.
 """
 
 import json
@@ -12,10 +12,12 @@ from collections.abc import Callable
 from operator import itemgetter
 from pathlib import Path
 
+import pytest
 from harness import PROGRAM, PYTHON, ROOT, WAIT_MAX_S, Proxy, Service, run, until
 
 GUIDE = (ROOT / "docs/guides/limits.md").read_text()
 (SWEEP,) = re.findall(r"```sh\n(headcount readings .*?)```", GUIDE, re.S)
+EXAMPLES = re.findall(r"```python\n(.*?)```", GUIDE, re.S)
 ANN = {"user": "ann"}
 OPEN = {
     "tenant": "a",
@@ -39,11 +41,59 @@ def assert_stored(proxy: Proxy, expected: list[dict[str, object]]) -> None:
 
 
 def test_python_examples_print_what_the_guide_shows(app: Path, proxy: Proxy) -> None:
-    code = "".join(re.findall(r"```python\n(.*?)```", GUIDE, re.S)).replace("http://localhost:3000", proxy.url)
+    code = "".join(EXAMPLES).replace("http://localhost:3000", proxy.url)
     # The examples' days and months end on the hour.
     until(lambda: time.gmtime().tm_min < 59)
     done = run(PYTHON, "-c", code, cwd=app)
     assert (done.stdout.splitlines(), done.stderr) == (re.findall(r"# prints (.*)", code), "")
+
+
+@pytest.mark.parametrize("period", ["daily", "monthly"])
+def test_purchases_never_lift_the_cap_beside_a_balance(python: Callable[[str], object], period: str) -> None:
+    (recipe,) = (it for it in EXAMPLES if "def cost" in it)
+    until(lambda: time.gmtime().tm_min < 59)
+    python(f"""
+        import random
+        exec({recipe.replace("daily", period)!r})
+        seeded, refusals = random.Random(3), set()
+        for tenant in "abcd":
+            bought = used = 0
+            for step in range(15):
+                amount, action = seeded.randint(1, 20), seeded.choice(["buy", "spend", "reserve"])
+                exceeded = [used + amount > bought, used + amount > 50]
+                if action == "buy":
+                    client.add_reading(tenant, step, {{"credits": -2 * amount}})
+                    bought += 2 * amount
+                elif action == "spend":
+                    spent = client.spend(tenant, step, cost(amount), limits=capped)
+                    assert [it.exceeded for it in spent.limits] == exceeded
+                    used += amount * spent.admitted
+                else:
+                    try:
+                        with client.reserve(tenant, cost(amount), limits=capped) as call:
+                            assert not any(exceeded)
+                            call.add(cost(noted := seeded.randint(0, amount)))
+                            used += noted
+                    except LimitExceeded as refusal:
+                        assert [it.exceeded for it in refusal.limits] == exceeded
+                        refusals.add(tuple(exceeded))
+                client.flush()
+        assert refusals >= {{(True, False), (False, True)}}, refusals
+    """)
+
+
+@pytest.mark.parametrize("chunks", [0, 5])
+def test_a_disconnect_bills_the_prompt(python: Callable[[str], object], chunks: int) -> None:
+    (recipe,) = (it for it in EXAMPLES if "in stream" in it)
+    python(f"""
+        import unittest
+        def disconnecting():
+            yield from range({chunks})
+            raise ConnectionResetError
+        with unittest.TestCase().assertRaises(ConnectionResetError):
+            exec({recipe.replace('["Hello", "world"]', "disconnecting()")!r})
+        assert client.meter("globex", "tokens", "2025-01-01").total == 100 + {chunks}
+    """)
 
 
 def test_sweep_cancels_only_abandoned_reservations_of_any_name(service: Service, proxy: Proxy) -> None:

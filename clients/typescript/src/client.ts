@@ -170,7 +170,8 @@ export class Client {
 
   /**
    * Reserves an estimate if it fits its limits, and runs `work`. However `work` ends, the amounts that it has noted
-   * replace the estimate.
+   * replace the estimate. For a stream, note the prompt as soon as the provider begins to answer, or a disconnect
+   * leaves the prompt unbilled.
    *
    * @returns what `work` returns.
    * @throws {LimitExceeded} if the estimate does not fit.

@@ -22,7 +22,7 @@ interface RuledLimit extends Limit {
 /** Returns a limit as it is sent, given the service's horizon. */
 export type LimitEncoder = (horizon: string | undefined) => object;
 
-/** A limit on the month that contains the spend's time. */
+/** A limit on the month that contains the spend's time. To cap prepaid credits, use a second meter: see `balance`. */
 export function monthly(meter: string, max: Amount, options: MonthlyOptions = {}): Limit {
   checkFields("a monthly limit", options, [...DAILY_FIELDS, "day"]);
   const { day = 1, ...rest } = options;
@@ -30,13 +30,18 @@ export function monthly(meter: string, max: Amount, options: MonthlyOptions = {}
   return withRule({ meter, max, ...rest }, { kind: "monthly", day });
 }
 
-/** A limit on the day that contains the spend's time. */
+/** A limit on the day that contains the spend's time. To cap prepaid credits, use a second meter: see `balance`. */
 export function daily(meter: string, max: Amount, options: DailyOptions = {}): Limit {
   checkFields("a daily limit", options, DAILY_FIELDS);
   return withRule({ meter, max, ...options }, { kind: "daily" });
 }
 
-/** A prepaid balance: a maximum of 0 from the service's horizon on. Post purchases as negative amounts. */
+/**
+ * A prepaid balance: a maximum of 0 from the service's horizon on. Post purchases as negative amounts.
+ *
+ * A purchase would lift a `daily` or `monthly` cap on this meter. Put the cap on a second meter that purchases leave
+ * out, and give both meters the same amount in each spend, estimate and note.
+ */
 export function balance(meter: string, options: Pick<Limit, "where"> = {}): Limit {
   checkFields("a balance", options, ["where"]);
   return withRule({ meter, max: 0, ...options }, { kind: "balance" });

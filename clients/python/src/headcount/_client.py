@@ -398,7 +398,8 @@ class Client(_Base):
         """Spend an estimate when a `with` block begins, and bill what the block has noted, however it ends.
 
         Entering raises `LimitExceeded` for a refusal, and `SpendError` without a decision. Neither needs a void.
-        Another thread may leave the block.
+        Another thread may leave the block. For a stream, note the prompt as soon as the provider begins to answer,
+        or a disconnect leaves the prompt unbilled.
 
         Args:
             estimate: Amounts above 0, by meter.

@@ -232,7 +232,10 @@ class Limit:
         of: str | None = None,
         where: Where | None = None,
     ) -> Limit:
-        """Limit the month of each spend's time. A month begins on `day`, or on a shorter month's last day."""
+        """Limit the month of each spend's time. A month begins on `day`, or on a shorter month's last day.
+
+        `tz` is an IANA name. To cap prepaid credits, limit a second meter, as `balance` describes.
+        """
         if isinstance(day, bool) or day not in range(1, 32):
             raise ValueError(f"day must be an integer from 1 to 31, not {day!r:.80}")
         return PeriodicLimit(meter, max, tz=tz, measure=measure, of=of, where=where, first_day=int(day))
@@ -247,7 +250,10 @@ class Limit:
         of: str | None = None,
         where: Where | None = None,
     ) -> Limit:
-        """Limit the day of each spend's time."""
+        """Limit the day of each spend's time.
+
+        `tz` is an IANA name. To cap prepaid credits, limit a second meter, as `balance` describes.
+        """
         return PeriodicLimit(meter, max, tz=tz, measure=measure, of=of, where=where)
 
     @staticmethod
@@ -255,6 +261,9 @@ class Limit:
         """Limit spends to prepaid credits, which are posted as negative amounts: a maximum of 0 from the horizon on.
 
         Readings of this meter must expire only with `headcount expire --carry`.
+
+        A purchase would lift a `daily` or `monthly` cap on this meter. Put the cap on a second meter that purchases
+        leave out, and give both meters the same amount in each spend, estimate and note.
         """
         return BalanceLimit(meter, 0, where=where)
 
