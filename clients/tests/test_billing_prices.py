@@ -89,6 +89,8 @@ def test_a_faulty_plan_is_named_with_its_remedy_and_closes_nothing(shop: Shop) -
         '[(0, "0.01"), (1000, "0,5")]': "price '0,5'; write a number",
         '[(0, "NaN")]': "price 'NaN'; write a number",
         "[(0, None)]": "price None; write a number",
+        '[(0, "1e200")]': "price '1e200'; write a number",
+        '[(Decimal(0), 0), (Decimal("0.01"), 1000)]': "prices before its thresholds; write tiers",
         "[(0, 0.015)]": 'from a float.*write "0.015"',
         "[(0, Decimal(0.15) / 1000)]": 'from a float.*write "0.00015"',
         '[("0", "0"), ("1000", "2")]': "threshold '0'; write whole numbers",
@@ -139,6 +141,7 @@ def test_unusual_but_exact_prices_are_billed(shop: Shop) -> None:
         '[(1000, "2"), (0, Decimal("0.015"))]': "17.00",
         "([0, 0], [Decimal(1000), 0.25])": "0.25",
         '[(1000, "3")]': "3.00",
+        '[(0, 0), (Decimal("0.5"), 2)]': "2001.00",
         "[(0, Decimal(1) / 3)]": "333.67",
         '[(0, "-1e-2")]': "-10.01",
     }
@@ -148,6 +151,24 @@ def test_unusual_but_exact_prices_are_billed(shop: Shop) -> None:
         shop.post("2025-01-10", 1001, name)
     lines = shop.bill("2025-02-01", *(f"{name},2025-01-01,UTC,,{name}" for name in plans))
     assert [line["amount"] for line in lines] == [amount for cost in costs.values() for amount in ["19.99", cost]]
+
+
+def test_tiers_that_could_be_upper_bounds_cause_a_warning(shop: Shop) -> None:
+    set_prices(shop, own=tokens_at('By("model", {None: [(1000, "0.02"), (999_999_999, "0.01")]})'))
+    shop.post("2025-01-10", 1001)
+    lines = shop.bill("2025-02-01", ROW)
+    assert "plan 'own': warning: tokens is free up to 1000" in shop.errors
+    shop.edit("prices.py", "None: [", 'None: [(0, "0"), ')
+    assert shop.bill("2025-02-01", ROW) == lines and shop.errors == ""
+
+
+def test_a_fee_is_printed_as_a_number_unless_it_was_issued_otherwise(shop: Shop) -> None:
+    set_prices(shop, own='" 1_000.00", {}')
+    assert amounts(shop.bill("2025-02-01", ROW), "fee", "period") == ["2025-01-01 1000.00"]
+    # 0.8 printed the fee's text, and had no pricing.json.
+    shop.edit("books/tenant-acme/issued.json", "1000.00", " 1_000.00")
+    (shop.home / "books/tenant-acme/pricing.json").unlink()
+    assert [line["amount"] for line in shop.bill("2025-03-01", ROW)] == [" 1_000.00", "1000.00"]
 
 
 def test_a_negative_sum_is_reported_until_it_is_corrected(shop: Shop) -> None:

@@ -13,7 +13,7 @@ from books import Books, billed_tenants, timestamp
 from invoices import Closing, Line, local
 from issuing import issue
 from months import billing_months
-from price_list import PLANS, check_settings, plan_fault
+from price_list import PLANS, check_settings, plan_fault, price_doubts
 from subscriptions import Subscription, other_spellings, read_histories
 
 # Python's default of 28 digits would round the largest totals.
@@ -58,6 +58,10 @@ def check_prices() -> None:
     for name, plan in PLANS.items():
         if fault := plan_fault(plan):
             print(f"prices.py: plan {name!r}: {fault}", file=sys.stderr)
+            continue
+        for meter, price in plan.tiers.items():
+            for doubt in price_doubts(price, meter):
+                print(f"prices.py: plan {name!r}: warning: {doubt}", file=sys.stderr)
 
 
 def bill(books: Books, history: list[Subscription], today: date, final_before: Optional[datetime]) -> list[Line]:

@@ -8,8 +8,9 @@ from typing import Any, Optional
 
 from groups import Tiers, plan_dimensions, priced_dimensions
 from invoices import Charge, Closing
-from price_list import GROUP_BY, Plan, exact_number, is_cents
+from price_list import GROUP_BY, Plan, exact_number
 
+CENT = Decimal("0.01")
 # A float is this close to its price, so it matters only where an amount ends in exactly half a cent.
 FLOAT_ERROR = Decimal("1e-16")
 
@@ -54,7 +55,7 @@ def mispriced(charges: dict[str, Charge], issued: dict[str, str]) -> dict[str, s
             is_explained = amount in set(former_amounts(charge, total))
         else:
             # A fee was printed as it was written, even as "5,00" or with the error of a float.
-            is_explained = amount is None or (not is_cents(amount) and abs(amount - Decimal(charge.amount)) * 100 < 1)
+            is_explained = amount is None or abs(amount - charge.amount) < CENT
         if is_explained:
             due[key] = str(charge.amount)
     return due

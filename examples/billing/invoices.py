@@ -80,7 +80,8 @@ def fees(closing: Closing, months: list[Month]) -> Iterator[Charge]:
         start = month.start.isoformat()
         # The first fee's key depends only on the closing, so a corrected start date cannot bill the fee again.
         key_period = closing.start if number == 0 else start
-        yield Charge("fee", start, key_period, Decimal(1), month.plan.monthly_fee, month.plan)
+        # A price list may have the fee as text, or as another kind of number.
+        yield Charge("fee", start, key_period, Decimal(1), Decimal(str(month.plan.monthly_fee)), month.plan)
 
 
 def plans_until(months: list[Month], start: str) -> list[Plan]:

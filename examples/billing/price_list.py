@@ -3,11 +3,11 @@
 import re
 import sys
 import traceback
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from decimal import Context, Decimal, InvalidOperation
 from typing import Optional
 
-from groups import By
+from groups import By, Price
 
 try:
     from prices import DEFAULT_PLAN, GROUP_BY, PLANS, Plan
@@ -15,14 +15,15 @@ except InvalidOperation as error:
     frame = traceback.extract_tb(error.__traceback__)[-1]
     sys.exit(f'prices.py, line {frame.lineno}: write numbers like "1234.50" in this plan: {frame.line}')
 
-__all__ = ["DEFAULT_PLAN", "GROUP_BY", "PLANS", "Plan", "check_settings", "exact_number", "is_cents", "plan_fault"]
+# The other modules import these names from here, so that prices.py is always loaded by the lines above.
+__all__ = ["DEFAULT_PLAN", "GROUP_BY", "PLANS", "Plan"]
 
 # The service's rules for the names of meters and dimensions.
 NAME = r"[^,:/=\x00-\x1f\x7f-\x9f]{1,64}"
 METER = re.compile(rf"{NAME}(:max|:latest|:distinct:{NAME})?")
 # A float is accurate to 15 digits. If those are a number of at most 10 digits, the further digits are its error.
 FLOAT_DIGITS, WRITTEN_DIGITS_MAX = 15, 10
-# Such a threshold stands for infinity, as sys.maxsize does.
+# Such a number stands for infinity, as sys.maxsize does.
 ENDLESS = 10**15
 TIERS = 'tiers like [(0, "0.02"), (1000, "0.01")], where the units above each threshold have its price'
 
@@ -52,7 +53,7 @@ def is_name(value: object) -> bool:
 
 def check_unit_price(price: object, where: str) -> None:
     number = exact_number(price)
-    if number is None:
+    if number is None or number.copy_abs() >= ENDLESS:
         raise ValueError(f'{where} has the price {price!r}; write a number in quotes, with a point, like "0.5"')
     meant = number.normalize(Context(prec=FLOAT_DIGITS))
     if not isinstance(price, str) and meant != number and len(meant.as_tuple().digits) <= WRITTEN_DIGITS_MAX:
@@ -69,7 +70,11 @@ def check_tiers(tiers: object, where: str) -> None:
         if not isinstance(threshold, (int, Decimal)) or exact_number(threshold) is None or threshold < 0:
             raise ValueError(f"{where} has the threshold {threshold!r}; write whole numbers from 0 on, in {TIERS}")
         check_unit_price(price, where)
-    thresholds = {threshold for threshold, _ in pairs}
+    thresholds, prices = {threshold for threshold, _ in pairs}, {price for _, price in pairs}
+    has_decimal_thresholds = all(isinstance(each, Decimal) for each in thresholds)
+    has_counting_prices = 0 in prices and all(isinstance(each, int) for each in prices)
+    if has_decimal_thresholds and has_counting_prices and any(each != int(each) for each in thresholds):
+        raise ValueError(f"{where} seems to have its prices before its thresholds; write {TIERS}")
     if len(thresholds) < len(pairs):
         raise ValueError(f"{where} has two tiers with the same threshold; keep one")
     if min(thresholds) > 0 and max(thresholds) >= ENDLESS:
@@ -94,7 +99,6 @@ def check_price(price: object, meter: str, where: str) -> None:
 def check_plan(plan: object) -> None:
     if not isinstance(plan, Plan) or not isinstance(plan.tiers, Mapping):
         raise ValueError("write Plan(monthly_fee=..., tiers={...}), with tiers={} for a plan without meters")
-    # A line has the fee's text.
     fee = exact_number(str(plan.monthly_fee))
     if fee is None or not is_cents(fee):
         raise ValueError(f'the fee is {plan.monthly_fee!r}; write whole cents in quotes, like Decimal("19.99")')
@@ -111,6 +115,15 @@ def plan_fault(plan: object) -> Optional[str]:
     except ValueError as error:
         return str(error)
     return None
+
+
+def price_doubts(price: Price, meter: str) -> Iterator[str]:
+    """Valid tiers without the threshold 0 look the same as upper bounds, so they cause a warning and no fault."""
+    if isinstance(price, By):
+        for inner in price.prices.values():
+            yield from price_doubts(inner, meter)
+    elif len(price) > 1 and (lowest := min(price)[0]) > 0:
+        yield f'{meter} is free up to {lowest}, because thresholds are lower bounds; if that is right, add (0, "0")'
 
 
 def check_settings() -> None:
