@@ -1,6 +1,7 @@
 """A callback for the LiteLLM proxy that bills each team's calls, and enforces monthly budgets.
 
 Invariant: no id comes from a provider or a caller, and usage is billed once, in whichever order the hooks fire.
+A call that is served without usage is logged.
 """
 
 from __future__ import annotations
@@ -16,11 +17,14 @@ from datetime import datetime, timezone
 from decimal import Decimal
 from typing import Any
 
+import anyio
 import litellm
 from fastapi import HTTPException
 from headcount import AsyncClient, HeadcountError, Limit, LimitExceeded, Reservation, SpendError
 from litellm.integrations.custom_logger import CustomLogger
 from litellm.proxy import proxy_server
+from litellm.proxy.common_request_processing import ProxyBaseLLMRequestProcessing
+from litellm.responses.streaming_iterator import priced_partial_on_disconnect
 
 # The estimate of a call.
 BYTES_PER_TOKEN = 4
@@ -35,6 +39,8 @@ RETRY_S = 5
 DEFAULT_DEADLINE_MS = 5000
 # The field of LiteLLM's metadata by which the hooks find a call.
 CALL_KEY = "headcount_call"
+# The field in which the router notes the `model_name` that it chose. The request may have used an alias.
+MODEL_KEY = "deployment_model_name"
 
 log = logging.getLogger("headcount.litellm")
 Json = dict[str, Any]
@@ -44,12 +50,25 @@ Amounts = dict[str, Decimal]
 class Call:
     """One request of a team, with its reservation if the team has a budget."""
 
-    def __init__(self, team: str, model: str) -> None:
-        self.team, self.model = team, model
+    def __init__(self, team: str, requested_model: str, call_type: str) -> None:
+        self.team, self.requested_model, self.call_type = team, requested_model, call_type
+        # The models that the router has tried, in order, except those that refused.
+        self.attempts: list[str] = []
         self.block = contextlib.AsyncExitStack()
         self.reservation: Reservation | None = None
         self.ended = asyncio.Event()
         self.billed_at_failure: Amounts = {}
+        self.has_usage = self.has_failed = self.has_streamed = False
+
+    @property
+    def model(self) -> str:
+        return self.attempts[-1] if self.attempts else self.requested_model
+
+    def warn_if_free(self) -> None:
+        was_served = self.has_streamed or not self.has_failed
+        if was_served and not self.has_usage:
+            call = {"team": self.team, "model": self.model, "call_type": self.call_type}
+            log.warning("a call ended without usage, and is free unless LiteLLM reports it later: %s", json.dumps(call))
 
     async def end(self, used: Amounts | None = None) -> None:
         """Settle with `used`, or cancel. This never suspends, so no other hook can interleave."""
@@ -73,53 +92,68 @@ class Billing(CustomLogger):  # type: ignore[misc]
 
     async def async_pre_call_hook(self, user_api_key_dict: Any, cache: Any, data: Json, call_type: str) -> None:
         team, model = user_api_key_dict.team_id, data.get("model")
-        # On some routes, `metadata` is the caller's and goes to the provider.
-        internal = [it for it in metadata(data) if "user_api_key_team_id" in it]
+        internal = metadata(data)
+        # A caller can send this field too.
+        for fields in internal:
+            fields.pop(MODEL_KEY, None)
         if not (team and internal and isinstance(model, str)):
             return
-        # LiteLLM would ask every model, and report only one answer.
-        if "," in model and call_type == "acompletion":
-            raise HTTPException(400, "A call to several models cannot be billed. Send one call for each model.")
-        # LiteLLM would report the usage at each fetch of the result, and never without a fetch.
-        if data.get("background") and "responses" in call_type:
-            raise HTTPException(400, "A response in the background cannot be billed. Leave out `background`.")
+        check_billable(data, call_type)
         key = str(uuid.uuid4())
         for fields in internal:
             fields[CALL_KEY] = key
-        call = self._calls[key] = Call(team, model)
+        call = self._calls[key] = Call(team, model, call_type)
         cleanup = asyncio.create_task(self._clean_up(key, asyncio.current_task()))
         self._cleanups.add(cleanup)
         cleanup.add_done_callback(self._cleanups.discard)
         if budget := self._budgets.get(team, self._budgets.get("*")):
             await self._reserve(call, estimate(data, call_type), budget)
 
+    async def async_pre_call_deployment_hook(self, kwargs: Json, call_type: Any) -> None:
+        if (call := self._find(kwargs)) and (model := routed_model(kwargs)):
+            call.attempts.append(model)
+
+    async def async_post_call_failure_deployment_hook(self, request_data: Json, *args: Any, **kwargs: Any) -> None:
+        """Forget an attempt that failed before its stream began, so that no earlier stream is billed under its name."""
+        if (call := self._find(request_data)) and call.attempts[-1:] == [routed_model(request_data)]:
+            call.attempts.pop()
+
     async def async_log_success_event(self, kwargs: Json, response_obj: Any, start_time: Any, end_time: Any) -> None:
         report = kwargs["standard_logging_object"]
-        call = self._find(kwargs["litellm_params"])
-        if team := call.team if call else report["metadata"].get("user_api_key_team_id"):
-            model = report["model_group"] or report["model"]
-            call = call or Call(team, model)
+        known = self._find(kwargs["litellm_params"])
+        if team := known.team if known else report["metadata"].get("user_api_key_team_id"):
+            call = known or Call(team, report["model_group"] or report["model"], report["call_type"])
             used = amounts(report["total_tokens"], report["response_cost"])
             rest = {meter: max(it - call.billed_at_failure.pop(meter, 0), Decimal(0)) for meter, it in used.items()}
-            await self._bill(call, model, rest)
+            await self._bill(call, routed_model(kwargs["litellm_params"]) or call.model, rest)
+            if not known:
+                call.warn_if_free()
 
-    async def async_post_call_failure_hook(self, request_data: Json, *args: Any, **kwargs: Any) -> None:
+    async def async_post_call_failure_hook(self, request_data: Json, user_api_key_dict: Any, **kwargs: Any) -> None:
+        if call := self._find(request_data) or forgotten_call(user_api_key_dict.team_id, request_data):
+            call.has_failed = True
+            await self._bill_part(call, used_before_failure(request_data))
+
+    async def end_stream(self, request_data: Json, stream: object, caller_left: bool) -> None:
+        """Bill a response that the provider broke off, which LiteLLM counts only if the caller leaves.
+
+        For OpenAI's models, a stream of `/v1/messages` is a response too.
+        """
         call = self._find(request_data)
-        if not call or call.ended.is_set():
+        if not call:
             return
-        usage, cost = request_data.get("combined_usage_object"), request_data.get("response_cost")
-        # A caller's field of this name is no `Usage`. LiteLLM also counts the prompt of a refused call, at no cost.
-        if isinstance(usage, litellm.Usage) and (usage.completion_tokens or cost):
-            call.billed_at_failure = amounts(usage.total_tokens, cost)
-        await self._bill(call, call.model, call.billed_at_failure)
+        call.has_streamed = True
+        # The thread is for counting tokens. A complete stream has no part.
+        if not caller_left and (part := await asyncio.to_thread(priced_partial_on_disconnect, stream)):
+            await self._bill_part(call, amounts(part.event.response.usage.total_tokens, part.cost))
 
     async def drain(self) -> None:
         """Wait for the reports of the last calls, and deliver the spool."""
         calls = list(self._calls.values())
         with contextlib.suppress(asyncio.TimeoutError):
             await asyncio.wait_for(asyncio.gather(*(it.ended.wait() for it in calls)), REPORT_WAIT_S)
-        for call in calls:
-            await call.end()
+        for key in list(self._calls):
+            await self._forget(key)
         try:
             await self._client.flush()
         except HeadcountError as error:
@@ -130,7 +164,7 @@ class Billing(CustomLogger):  # type: ignore[misc]
         return next(filter(None, calls), None)
 
     async def _reserve(self, call: Call, tokens: int, budget: Limit) -> None:
-        values, dimensions = {"tokens": tokens}, {"model": call.model}
+        values, dimensions = {"tokens": tokens}, {"model": call.requested_model}
         try:
             block = self._client.reserve(call.team, values, dimensions=dimensions, limits=[budget], **self._options)
             call.reservation = await call.block.enter_async_context(block)
@@ -143,9 +177,15 @@ class Billing(CustomLogger):  # type: ignore[misc]
         except ValueError as error:
             raise HTTPException(400, f"The call's model or maximum of tokens is invalid: {error}") from None
 
+    async def _bill_part(self, call: Call, used: Amounts) -> None:
+        if not call.has_usage:
+            call.billed_at_failure = used
+            await self._bill(call, call.model, used)
+
     async def _bill(self, call: Call, model: str, used: Amounts) -> None:
-        # A reservation keeps its dimensions, so a fallback to another model needs a new reading.
-        if call.reservation and model == call.model:
+        call.has_usage |= any(used.values())
+        # A reservation keeps its dimensions, so an alias or a fallback needs a new reading.
+        if call.reservation and model == call.requested_model:
             await call.end(used)
             return
         try:
@@ -158,15 +198,52 @@ class Billing(CustomLogger):  # type: ignore[misc]
         await call.end()
 
     async def _clean_up(self, key: str, request: asyncio.Task[Any] | None) -> None:
-        """Forget a call, and free its reservation if LiteLLM has ended the request without any hook."""
         if request:
             await asyncio.wait([request])
         await asyncio.sleep(REPORT_WAIT_S)
-        await self._calls.pop(key).end()
+        await self._forget(key)
+
+    async def _forget(self, key: str) -> None:
+        """Also frees the reservation if LiteLLM has ended the request without any hook."""
+        if call := self._calls.pop(key, None):
+            call.warn_if_free()
+            await call.end()
+
+
+def check_billable(data: Json, call_type: str) -> None:
+    # LiteLLM would ask every model, and report only one answer.
+    if "," in data["model"] and call_type == "acompletion":
+        raise HTTPException(400, "A call to several models cannot be billed. Send one call for each model.")
+    # LiteLLM would report the usage at each fetch of the result, and never without a fetch.
+    if data.get("background") and "responses" in call_type:
+        raise HTTPException(400, "A response in the background cannot be billed. Leave out `background`.")
+    # LiteLLM would report no usage if the caller leaves, and with some models none at all.
+    if data.get("stream") and call_type == "atext_completion":
+        raise HTTPException(400, "A stream of /v1/completions cannot be billed. Use /v1/chat/completions.")
 
 
 def metadata(data: Json) -> list[Json]:
-    return [it for name in ("litellm_metadata", "metadata") if isinstance(it := data.get(name), dict)]
+    """Return LiteLLM's own metadata. On some routes, `metadata` is the caller's and goes to the provider."""
+    candidates = data.get("litellm_metadata"), data.get("metadata")
+    return [it for it in candidates if isinstance(it, dict) and "user_api_key_team_id" in it]
+
+
+def routed_model(data: Json) -> str | None:
+    return next((str(it[MODEL_KEY]) for it in metadata(data) if it.get(MODEL_KEY)), None)
+
+
+def forgotten_call(team: str | None, data: Json) -> Call | None:
+    """After a caller has left, LiteLLM may read on for longer than `REPORT_WAIT_S`, until the provider fails."""
+    model = routed_model(data)
+    return Call(team, model, str(data.get("call_type"))) if team and model else None
+
+
+def used_before_failure(data: Json) -> Amounts:
+    usage, cost = data.get("combined_usage_object"), data.get("response_cost")
+    # A caller's field of this name is no `Usage`. LiteLLM also counts the prompt of a refused call, at no cost.
+    if isinstance(usage, litellm.Usage) and (usage.completion_tokens or cost):
+        return amounts(usage.total_tokens, cost)
+    return {}
 
 
 def amounts(tokens: int | None, cost: float | None) -> Amounts:
@@ -232,8 +309,13 @@ def install() -> Billing:
     callback = Billing(client, budgets, deadline_ms / 1000, fail_open == "true")
     # Otherwise a caller's `"no-log": true` makes the call free.
     litellm.global_disable_no_log_param = True
+    hook_shutdown(callback)
+    hook_stream_ends(callback)
+    return callback
 
-    # LiteLLM has no hook for its shutdown, and uvicorn skips `atexit` after SIGTERM.
+
+def hook_shutdown(callback: Billing) -> None:
+    """LiteLLM has no hook for its shutdown, and uvicorn skips `atexit` after SIGTERM."""
     shut_down = proxy_server.proxy_shutdown_event
 
     async def drain_and_shut_down(*args: Any, **kwargs: Any) -> None:
@@ -241,7 +323,21 @@ def install() -> Billing:
         await shut_down(*args, **kwargs)
 
     proxy_server.proxy_shutdown_event = drain_and_shut_down
-    return callback
+
+
+def hook_stream_ends(callback: Billing) -> None:
+    """LiteLLM's own hook for streams would not get the provider's stream if a guardrail came first."""
+    finalize = ProxyBaseLLMRequestProcessing.finalize_streaming_generator_cleanup
+
+    async def bill_and_finalize(**kwargs: Any) -> None:
+        try:
+            # A caller who hangs up on the error must not cancel the billing.
+            with anyio.CancelScope(shield=True):
+                await callback.end_stream(kwargs["request_data"], kwargs["response"], kwargs["client_disconnected"])
+        finally:
+            await finalize(**kwargs)
+
+    ProxyBaseLLMRequestProcessing.finalize_streaming_generator_cleanup = staticmethod(bill_and_finalize)
 
 
 billing = install()

@@ -22,8 +22,26 @@ from provider import Json, Provider
 
 BUNDLED = ["MODEL_COST_MAP", "ANTHROPIC_BETA_HEADERS", "AUTOROUTER_PRESETS", "BLOG_POSTS", "POLICY_TEMPLATES"]
 OFFLINE = {"HF_HUB_OFFLINE": "1", "LITELLM_MODE": "PRODUCTION", **{f"LITELLM_LOCAL_{it}": "True" for it in BUNDLED}}
-MODELS = {"down": "openai/gpt-4o", "embed": "openai/text-embedding-3-small", "claude": "anthropic/claude-sonnet-4-6"}
+MODELS = {
+    "down": "openai/gpt-4o",
+    "embed": "openai/text-embedding-3-small",
+    "claude": "anthropic/claude-sonnet-4-6",
+    "first": "openai/gpt-4.1",
+    "broken": "openai/gpt-4o",
+}
+ROUTER = {
+    "fallbacks": [{"down": ["small"]}, {"first": ["broken"]}],
+    "model_group_alias": {"alias": "small"},
+    "disable_cooldowns": True,
+}
 CHAT = "/v1/chat/completions"
+TEAMS_MAX = 500
+BUDGETS = {"*": 1_000_000, "ten": 300, "tight": 200, "zero": 0, **{f"unlimited-{n}": None for n in range(TEAMS_MAX)}}
+NUMBERS = iter(range(TEAMS_MAX))
+
+
+def new_team(kind: str) -> str:
+    return f"{kind}-{next(NUMBERS)}"
 
 
 class Gateway:
@@ -32,13 +50,15 @@ class Gateway:
         self.process: subprocess.Popen[bytes] | None = None
         self.http = httpx.Client(timeout=WAIT_MAX_S, trust_env=False, limits=httpx.Limits(max_keepalive_connections=0))
         shutil.copytree(ROOT / "examples/litellm", directory)
+        self.log = directory / "log"
+        self.log.touch()
         shutil.copy(Path(__file__).with_name("team_keys.py"), directory)
         config = yaml.safe_load((directory / "config.yaml").read_text())
         config["model_list"] += [{"model_name": name, "litellm_params": {"model": it}} for name, it in MODELS.items()]
         for model in config["model_list"]:
             model["litellm_params"].update(api_base=provider.url, api_key="mock")
         config["general_settings"] = {"custom_auth": "team_keys.authenticate"}
-        config["router_settings"] = {"fallbacks": [{"down": ["small"]}]}
+        config["router_settings"] = ROUTER
         (directory / "config.yaml").write_text(yaml.safe_dump(config))
         # A copy, so that Python writes no caches into the checkout.
         shutil.copytree(ROOT / "clients/python/src", directory / "packages")
@@ -65,9 +85,11 @@ class Gateway:
         self.http.base_url = f"http://127.0.0.1:{port}"
         program = Path(sys.executable).with_name("litellm")
         command = [program, "--config", "config.yaml", "--host", "127.0.0.1", "--port", str(port)]
-        self.process = subprocess.Popen(command, cwd=self.directory, env={**self.environment, **settings})
+        environment = {**self.environment, **settings}
+        with self.log.open("ab") as log:
+            self.process = subprocess.Popen(command, cwd=self.directory, env=environment, stdout=log, stderr=log)
         until(lambda: not self.is_running() or self.is_listening())
-        assert self.is_running(), "LiteLLM has ended"
+        assert self.is_running(), self.log.read_text()
 
     def is_running(self) -> bool:
         return self.process is not None and self.process.poll() is None

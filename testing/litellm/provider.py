@@ -1,6 +1,6 @@
 """A mock of OpenAI's and Anthropic's APIs. Words in the prompt choose its behaviour.
 
-Invariant: every answer has the same id, and every complete answer uses 30 tokens.
+Invariant: every answer has the same id, and every complete answer that reports its usage reports 30 tokens.
 """
 
 import contextlib
@@ -49,6 +49,10 @@ class Handler(BaseHTTPRequestHandler):
                 self.answer(400 if "REFUSE" in text else 500, {"error": {"message": "no", "type": "error"}})
             elif body.get("stream"):
                 start, end = events(self.path, body["model"])
+                if "STOP" in text:
+                    end = b""
+                if "ERROR" in text:
+                    end = encode([{"type": "error", "error": {"type": "api_error", "message": "no"}}])
                 self.begin(200, "text/event-stream", len(start + end))
                 if "SILENT" in text:
                     released.wait(WAIT_MAX_S)
@@ -58,7 +62,10 @@ class Handler(BaseHTTPRequestHandler):
                 if "BREAK" not in text:
                     self.wfile.write(end)
             else:
-                self.answer(200, whole(self.path, body["model"]))
+                answer = whole(self.path, body["model"])
+                if "UNCOUNTED" in text:
+                    del answer["usage"]
+                self.answer(200, answer)
 
     def answer(self, status: int, body: Json) -> None:
         content = json.dumps(body).encode()
@@ -84,6 +91,9 @@ def whole(path: str, model: str) -> Json:
     if "/responses" in path:
         state = {"object": "response", "created_at": 1, "status": "completed"}
         return {**common, **state, "output": [], "usage": {**usage, "total_tokens": 30}}
+    if "/chat" not in path:
+        choice = {"index": 0, "text": "".join(WORDS), "logprobs": None, "finish_reason": "stop"}
+        return {**common, "object": "text_completion", "created": 1, "choices": [choice], "usage": USAGE}
     choice = {"index": 0, "message": {"role": "assistant", "content": "".join(WORDS)}, "finish_reason": "stop"}
     return {**common, "object": "chat.completion", "created": 1, "choices": [choice], "usage": USAGE}
 
@@ -103,6 +113,14 @@ def events(path: str, model: str) -> tuple[bytes, bytes]:
             {"type": "message_stop"},
         ]
         return encode(start), encode(end)
+    if "/responses" in path:
+        response = whole(path, model)
+        place = {"item_id": "msg_7", "output_index": 0, "content_index": 0}
+        start = [
+            {"type": "response.created", "response": {**response, "status": "in_progress", "usage": None}},
+            *({"type": "response.output_text.delta", **place, "delta": it} for it in WORDS),
+        ]
+        return encode(start), encode([{"type": "response.completed", "response": response}])
     chunk = {"id": "chatcmpl-7", "object": "chat.completion.chunk", "created": 1, "model": model}
     start = [{**chunk, "choices": [{"index": 0, "delta": {"content": it}}]} for it in WORDS]
     end = [

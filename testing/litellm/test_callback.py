@@ -3,54 +3,15 @@
 LiteLLM starts slowly, so the tests share a proxy, and the test that ends it comes last.
 """
 
-import contextlib
 import socket
-import tempfile
-import threading
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import pytest
-from gateway import CHAT, Gateway
-from harness import WAIT_MAX_S, Proxy, Service, until
-from provider import Json, Provider
+from gateway import CHAT, Gateway, new_team
+from harness import WAIT_MAX_S, until
+from provider import Json
 
-TEAMS_MAX = 100
-BUDGETS = {"*": 1_000_000, "ten": 300, "tight": 200, "zero": 0, **{f"unlimited-{n}": None for n in range(TEAMS_MAX)}}
-NUMBERS = iter(range(TEAMS_MAX))
 MESSAGES = {"path": "/v1/messages", "model": "claude"}
-both_apis = pytest.mark.parametrize("api", [{}, MESSAGES], ids=["openai", "anthropic"])
-
-
-@pytest.fixture(scope="module")
-def shared() -> Iterator[Gateway]:
-    with contextlib.ExitStack() as stack:
-        directory = stack.enter_context(tempfile.TemporaryDirectory())
-        service, provider = Service(directory), stack.enter_context(Provider())
-        stack.callback(provider.shutdown)
-        stack.callback(service.kill)
-        headcount = stack.enter_context(Proxy(service))
-        # The default backlog is too short for 40 spends at once.
-        headcount.socket.listen(Provider.request_queue_size)
-        gateway = Gateway(Path(directory, "proxy"), headcount, provider, BUDGETS)
-        stack.callback(gateway.kill)
-        yield gateway
-
-
-@pytest.fixture
-def gateway(shared: Gateway) -> Iterator[Gateway]:
-    if not shared.is_running():
-        # On a slow machine, LiteLLM needs longer than the default deadline to refuse 30 calls.
-        shared.start(HEADCOUNT_DEADLINE_MS=str(WAIT_MAX_S * 1000))
-    shared.provider.seen.clear()
-    shared.provider.released = threading.Event()
-    yield shared
-    shared.provider.released.set()
-
-
-def new_team(kind: str) -> str:
-    return f"{kind}-{next(NUMBERS)}"
 
 
 @pytest.fixture(params=["unlimited", "budgeted"])
@@ -59,8 +20,8 @@ def team(request: pytest.FixtureRequest) -> str:
 
 
 def test_repeated_ids_and_no_log_do_not_make_calls_free(gateway: Gateway, team: str) -> None:
-    metadata = {"headcount_call": "same", "user_api_key_team_id": "other"}
-    variants = [{}, {"no-log": True}, {"litellm_call_id": "same"}, {"metadata": metadata}]
+    metadata = {"headcount_call": "same", "user_api_key_team_id": "other", "deployment_model_name": "free"}
+    variants = [{"no-log": True}, {"litellm_call_id": "same"}, {"metadata": metadata}, {"litellm_metadata": metadata}]
     for fields in variants * 2:
         assert gateway.call(team, **fields).json()["id"] == "chatcmpl-7"
     expected = {"tokens": "30", "cost": "0.0000135"}, {"model": "small"}
@@ -124,22 +85,6 @@ def test_calls_that_cannot_be_billed_are_refused(gateway: Gateway, team: str) ->
     assert gateway.provider.seen == []
 
 
-@both_apis
-@pytest.mark.parametrize("leaver", ["caller", "provider"])
-def test_a_broken_stream_bills_its_part(gateway: Gateway, team: str, api: Json, leaver: str) -> None:
-    request = gateway.request(team, "PAUSE BREAK", stream=True, **api)
-    with contextlib.closing(gateway.http.send(request, stream=True)) as response:
-        lines = response.iter_lines()
-        assert any("two" in line for line in lines)
-        if leaver == "provider":
-            gateway.provider.released.set()
-            list(lines)
-    gateway.provider.released.set()
-    gateway.billed(team, 1)
-    (tokens,) = billed_before_another_call(gateway, team)
-    assert 10 < tokens < 30
-
-
 def test_a_caller_who_leaves_before_the_first_chunk_frees_the_budget(gateway: Gateway) -> None:
     team = new_team("budgeted")
     request = gateway.request(team, "SILENT", stream=True, max_tokens=5000)
@@ -200,9 +145,7 @@ def test_an_outage_loses_nothing_and_refuses_teams_with_a_budget(gateway: Gatewa
     assert billed_before_another_call(gateway, budgeted) == []
 
 
-def test_sigterm_delivers_the_calls_in_flight_and_the_spool_outlasts_a_restart(
-    gateway: Gateway, capfd: pytest.CaptureFixture[str]
-) -> None:
+def test_sigterm_delivers_the_calls_in_flight_and_the_spool_outlasts_a_restart(gateway: Gateway) -> None:
     teams = [new_team("unlimited"), new_team("budgeted")]
     with ThreadPoolExecutor(12) as pool:
         calls = [pool.submit(gateway.call, it, "HOLD", stream=stream) for it in teams * 3 for stream in (False, True)]
@@ -220,7 +163,7 @@ def test_sigterm_delivers_the_calls_in_flight_and_the_spool_outlasts_a_restart(
     assert [gateway.call(it).status_code for it in teams] == [200, 200]
     gateway.process.terminate()
     gateway.process.wait(WAIT_MAX_S)
-    assert "keep the spool for the next start" in "".join(capfd.readouterr())
+    assert "keep the spool for the next start" in gateway.log.read_text()
     gateway.service.start()
     gateway.start()
     assert [gateway.tokens(it, 7) for it in teams] == [[30] * 7] * 2

@@ -15,7 +15,7 @@ from gateway import OFFLINE
 from harness import ROOT, WAIT_MAX_S, Proxy, Service
 from provider import Json
 
-REPORT = {"model_group": "small", "total_tokens": 30, "response_cost": 0.3}
+REPORT = {"model_group": "small", "call_type": "acompletion", "total_tokens": 30, "response_cost": 0.3}
 
 
 @pytest.fixture
@@ -51,27 +51,36 @@ async def succeed(billing: Any, data: Json) -> None:
     await billing.async_log_success_event(event, None, None, None)
 
 
+async def fail(billing: Any, data: Json) -> None:
+    key = SimpleNamespace(team_id=data["metadata"]["user_api_key_team_id"])
+    await billing.async_post_call_failure_hook(request_data=data, user_api_key_dict=key)
+
+
+def part(example: ModuleType) -> Json:
+    return {"combined_usage_object": example.litellm.Usage(10, 2, 12), "response_cost": 0.1}
+
+
 def total(service: Service, team: str, meter: str = "tokens") -> str:
     return service.http.get(f"/items/{team}/meters/{meter}?from=2025-01-01").json()["total"]
 
 
 def test_a_call_is_billed_once_in_every_order_of_hooks(example: ModuleType, service: Service) -> None:
-    partial = {"combined_usage_object": example.litellm.Usage(10, 2, 12), "response_cost": 0.1}
-
-    async def fail(billing: Any, data: Json) -> None:
-        await billing.async_post_call_failure_hook(request_data=data)
-
     async def break_off(billing: Any, data: Json) -> None:
-        await fail(billing, {**data, **partial})
+        await fail(billing, {**data, **part(example)})
 
     async def run() -> None:
         billing = example.install()
-        for number, hooks in enumerate(itertools.permutations([succeed, fail, break_off, break_off])):
-            data = await begin(billing, team := f"team-{number}")
+        all_hooks = [succeed, fail, break_off, break_off]
+        orders = [*itertools.permutations(all_hooks), *itertools.permutations(all_hooks[1:])]
+        teams = {f"team-{number}": hooks for number, hooks in enumerate(orders)}
+        for team, hooks in teams.items():
+            data = await begin(billing, team)
             for hook in hooks:
                 await hook(billing, data)
-            await billing.drain()
-            assert (total(service, team), total(service, team, "cost")) == ("30", "0.3"), hooks
+        await billing.drain()
+        for team, hooks in teams.items():
+            expected = ("30", "0.3") if succeed in hooks else ("12", "0.1")
+            assert (total(service, team), total(service, team, "cost")) == expected, hooks
 
     asyncio.run(run())
 
@@ -95,6 +104,23 @@ def test_a_request_without_a_report_frees_its_estimate_and_a_late_report_counts(
         assert (total(service, "acme"), total(service, "running")) == ("30", "0")
 
     asyncio.run(run())
+
+
+def test_a_stream_that_breaks_after_its_call_is_forgotten_is_billed(
+    example: ModuleType, service: Service, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(example, "REPORT_WAIT_S", 0)
+
+    async def run() -> None:
+        billing = example.install()
+        data = await begin(billing, "acme")
+        data["metadata"]["deployment_model_name"] = "small"
+        await billing.drain()
+        await fail(billing, {**data, **part(example)})
+        await billing.drain()
+
+    asyncio.run(run())
+    assert total(service, "acme") == "12"
 
 
 def test_a_reading_that_the_spool_refuses_can_be_posted_from_the_log(
