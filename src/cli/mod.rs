@@ -138,7 +138,8 @@ fn command_of(sources: &Sources, format: ErrorFormat) -> Result<Invocation, Stri
     }
 }
 
-/// Returns the first line of a clap error. In text format, prints the error and exits instead.
+/// Returns a clap error's first paragraph as one line. In text format, prints the error and exits
+/// instead.
 fn rejected(mut error: clap::Error, format: ErrorFormat) -> String {
     for kind in [ContextKind::InvalidArg, ContextKind::InvalidSubcommand] {
         // The argument may be a URL with a password, passed without its flag.
@@ -159,6 +160,6 @@ fn rejected(mut error: clap::Error, format: ErrorFormat) -> String {
         error.exit();
     }
     let text = error.render().to_string();
-    let first = text.lines().next().unwrap_or_default();
-    first.trim_start_matches("error: ").to_owned()
+    let lines = text.trim_start_matches("error: ").lines().map(str::trim);
+    Vec::from_iter(lines.take_while(|line| !line.is_empty())).join(" ")
 }

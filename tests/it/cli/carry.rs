@@ -135,6 +135,14 @@ fn nothing_is_written_before_the_guards_and_the_confirmation() {
     assert_eq!(listed(url).len(), before.len() + 2);
 }
 
+#[test]
+fn an_error_in_json_names_the_missing_flag() {
+    let node = Node::start(&[]);
+    let ran = at(node.url(), &expire(2, "--json"));
+    let error = parsed(&ran.stderr)["error"].to_string();
+    assert!(error.ends_with("not provided: --dry-run\""), "{error}");
+}
+
 /// The cautions of a dry run in JSON, and its warnings in the text.
 fn cautions(url: &str, before: usize, flag: &str) -> (Value, Vec<String>) {
     let dry_run = expire(before, &format!("--carry {flag} --dry-run"));
