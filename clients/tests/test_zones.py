@@ -105,3 +105,17 @@ def test_clients_take_the_zones_of_the_service(
             if not (is_refused if period is None or tz.lower() in missing else seen == period):
                 wrong.append((language, tz, *case, period, seen))
     assert wrong == []
+
+
+def test_python_finds_a_zone_again_after_it_ran_out_of_files(python: Callable[[str], Any]) -> None:
+    python("""
+        import importlib.resources, resource, sys, unittest
+        # The package has a list of its zones, but the system's folder must be searched.
+        sys.modules["tzdata"] = None
+        usual = resource.getrlimit(resource.RLIMIT_NOFILE)
+        resource.setrlimit(resource.RLIMIT_NOFILE, (0, usual[1]))
+        with unittest.TestCase().assertRaises(ValueError):
+            Limit.daily("m", 1, tz="Europe/Berlin")
+        resource.setrlimit(resource.RLIMIT_NOFILE, usual)
+        assert Limit.daily("m", 1, tz="Europe/Berlin").tz == "Europe/Berlin"
+    """)

@@ -21,12 +21,20 @@ def zone(tz: str | None) -> tzinfo:
     try:
         # The service refuses an offset, but an offset has only one meaning, and programs for release 0.8 may pass one.
         offset = datetime.strptime(tz, "%z").tzinfo if tz.startswith(("+", "-")) else None
-        return offset or ZoneInfo(_iana_names()[tz.lower() if tz.isascii() else tz])
+        return offset or ZoneInfo(_iana_name(tz))
     except (KeyError, ValueError, OSError):
         raise ValueError(
             f'unknown time zone {tz!r:.80}; use a name such as "Europe/Berlin", '
             "and install the package tzdata if this system has no time zone database"
         ) from None
+
+
+def _iana_name(tz: str) -> str:
+    key = tz.lower() if tz.isascii() else tz
+    # A search skips the files that it cannot open, as when descriptors run out. Search again if the zone does exist.
+    if key not in _iana_names() and ZoneInfo(tz):
+        _iana_names.cache_clear()
+    return _iana_names()[key]
 
 
 @cache
