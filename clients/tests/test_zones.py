@@ -1,7 +1,8 @@
 """The zones of `daily` and `monthly` in Python and TypeScript, with the real service as the model.
 
 Invariant: a client takes the names that the service takes, with the same boundaries, and refuses others by name.
-Fixed offsets are the one addition, which test_reserve_python.py and test_reserve_typescript.py cover.
+Both also take fixed offsets, which test_reserve_python.py and test_reserve_typescript.py cover. Python takes the
+system's files of zones, in their own spelling, as it did in earlier releases.
 """
 
 import json
@@ -20,6 +21,7 @@ ODD_NAMES = """
     localtime posixrules posix/Europe/Berlin right/Europe/Berlin right/UTC tzdata.zi Europe Europe/ /UTC Europe/./Berlin
     Berlin CEST EDT Z +02 \u221202:00 GMT+2 UTC+2 GMT+02:00 Etc/GMT+05 Etc/GMT+13 Europe/\u212aiev
 """.split() + ["", " UTC", "UTC\n", "Europe/Berlin "]
+SYSTEM_FILES = {"localtime", "posixrules", "posix/Europe/Berlin", "right/Europe/Berlin", "right/UTC"}
 # Clocks changed on these days. Every supported runtime has the same rules for that year.
 DAYS = [date(2021, 3, 14), date(2021, 3, 28), date(2021, 9, 5), date(2021, 10, 31), date(2021, 11, 7)]
 ANY_TIME = datetime(2021, 1, 1, tzinfo=timezone.utc)
@@ -92,30 +94,18 @@ def test_clients_take_the_zones_of_the_service(
     (file := tmp_path / "cases.json").write_text(json.dumps(cases))
 
     # An old runtime lacks the newest zones, and a system may lack the links.
+    too_new = {it.lower() for it in system - runtime - {"Factory"}}
     clients = [
-        ("TypeScript", node(TYPESCRIPT % (proxy.url, file)), system - runtime - {"Factory"}, lambda tz: f'"{tz}"'),
-        ("Python", python(PYTHON % file), {*names} - system, repr),
+        ("TypeScript", node(TYPESCRIPT % (proxy.url, file)), lambda tz: tz.lower() in too_new, lambda tz: f'"{tz}"'),
+        ("Python", python(PYTHON % file), lambda tz: tz not in system, repr),
     ]
     wrong = []
-    for language, done, missing, quoted in clients:
-        missing = {it.lower() for it in missing if it.isascii()}
+    for language, done, lacks, quoted in clients:
         for (tz, *case), period, line in zip(cases, periods, done.stdout.split("\n")[:-1], strict=True):
+            if language == "Python" and tz in SYSTEM_FILES:
+                continue
             seen = json.loads(line)
             is_refused = isinstance(seen, str) and quoted(tz) in seen
-            if not (is_refused if period is None or tz.lower() in missing else seen == period):
+            if not (is_refused if period is None or lacks(tz) else seen == period):
                 wrong.append((language, tz, *case, period, seen))
     assert wrong == []
-
-
-def test_python_finds_a_zone_again_after_it_ran_out_of_files(python: Callable[[str], Any]) -> None:
-    python("""
-        import importlib.resources, resource, sys, unittest
-        # The package has a list of its zones, but the system's folder must be searched.
-        sys.modules["tzdata"] = None
-        usual = resource.getrlimit(resource.RLIMIT_NOFILE)
-        resource.setrlimit(resource.RLIMIT_NOFILE, (0, usual[1]))
-        with unittest.TestCase().assertRaises(ValueError):
-            Limit.daily("m", 1, tz="Europe/Berlin")
-        resource.setrlimit(resource.RLIMIT_NOFILE, usual)
-        assert Limit.daily("m", 1, tz="Europe/Berlin").tz == "Europe/Berlin"
-    """)

@@ -7,40 +7,23 @@ from __future__ import annotations
 
 from calendar import monthrange
 from datetime import date, datetime, timedelta, timezone, tzinfo
-from functools import cache
-from zoneinfo import ZoneInfo, available_timezones
+from zoneinfo import ZoneInfo
 
 
 def zone(tz: str | None) -> tzinfo:
-    """Return the zone of a name that the service takes, which is IANA's in any case, or of a fixed offset."""
     # UTC must work on a system without a time zone database.
-    if tz is None or (isinstance(tz, str) and tz.lower() == "utc"):
+    if tz is None or tz == "UTC":
         return timezone.utc
     if not isinstance(tz, str):
         raise TypeError(f'tz must be a name such as "Europe/Berlin", not {type(tz).__name__}')
     try:
-        # The service refuses an offset, but an offset has only one meaning, and programs for release 0.8 may pass one.
         offset = datetime.strptime(tz, "%z").tzinfo if tz.startswith(("+", "-")) else None
-        return offset or ZoneInfo(_iana_name(tz))
+        return offset or ZoneInfo(tz)
     except (KeyError, ValueError, OSError):
         raise ValueError(
             f'unknown time zone {tz!r:.80}; use a name such as "Europe/Berlin", '
             "and install the package tzdata if this system has no time zone database"
         ) from None
-
-
-def _iana_name(tz: str) -> str:
-    key = tz.lower() if tz.isascii() else tz
-    # A search skips the files that it cannot open, as when descriptors run out. Search again if the zone does exist.
-    if key not in _iana_names() and ZoneInfo(tz):
-        _iana_names.cache_clear()
-    return _iana_names()[key]
-
-
-@cache
-def _iana_names() -> dict[str, str]:
-    """Map lower case to IANA's spelling. `ZoneInfo` alone opens any file of the system, even the machine's own zone."""
-    return {name.lower(): name for name in available_timezones() - {"localtime"}}
 
 
 def containing(time: datetime, tz: str | None, first_day: int | None) -> tuple[datetime, datetime]:
