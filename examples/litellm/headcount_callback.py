@@ -87,6 +87,8 @@ class Billing(CustomLogger):  # type: ignore[misc]
         self._client, self._budgets = client, budgets
         self._options: Json = {"deadline": deadline, "fail_open": fail_open}
         self._calls: dict[str, Call] = {}
+        # These are names of the proxy's configuration, so callers cannot add to them.
+        self._unpriced_models: set[str] = set()
         # The event loop does not keep its tasks alive.
         self._cleanups: set[asyncio.Task[None]] = set()
 
@@ -125,7 +127,10 @@ class Billing(CustomLogger):  # type: ignore[misc]
             call = known or Call(team, report["model_group"] or report["model"], report["call_type"])
             used = amounts(report["total_tokens"], report["response_cost"])
             rest = {meter: max(it - call.billed_at_failure.pop(meter, 0), Decimal(0)) for meter, it in used.items()}
-            await self._bill(call, routed_model(kwargs["litellm_params"]) or call.model, rest)
+            model = routed_model(kwargs["litellm_params"])
+            if model and used["tokens"] and not used["cost"] and not report.get("cache_hit"):
+                self._warn_of_unpriced(model)
+            await self._bill(call, model or call.model, rest)
             if not known:
                 call.warn_if_free()
 
@@ -145,7 +150,8 @@ class Billing(CustomLogger):  # type: ignore[misc]
         call.has_streamed = True
         # The thread is for counting tokens. A complete stream has no part.
         if not caller_left and (part := await asyncio.to_thread(priced_partial_on_disconnect, stream)):
-            await self._bill_part(call, amounts(part.event.response.usage.total_tokens, part.cost))
+            if usage := part.event.response.usage:
+                await self._bill_part(call, amounts(usage.total_tokens, part.cost))
 
     async def drain(self) -> None:
         """Wait for the reports of the last calls, and deliver the spool."""
@@ -162,6 +168,11 @@ class Billing(CustomLogger):  # type: ignore[misc]
     def _find(self, data: Json) -> Call | None:
         calls = (self._calls.get(str(it.get(CALL_KEY))) for it in metadata(data))
         return next(filter(None, calls), None)
+
+    def _warn_of_unpriced(self, model: str) -> None:
+        if model not in self._unpriced_models:
+            self._unpriced_models.add(model)
+            log.warning("LiteLLM has no price for %r, so its calls have the cost 0; configure its prices", model)
 
     async def _reserve(self, call: Call, tokens: int, budget: Limit) -> None:
         values, dimensions = {"tokens": tokens}, {"model": call.requested_model}

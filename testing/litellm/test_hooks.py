@@ -147,3 +147,18 @@ def test_a_bad_setting_is_named(example: ModuleType) -> None:
         with pytest.MonkeyPatch.context() as patch, pytest.raises(ValueError, match=f"HEADCOUNT_{name}|Berlin"):
             patch.setenv(f"HEADCOUNT_{name}", value)
             example.install()
+
+
+def test_a_model_without_a_price_is_logged_once(example: ModuleType, caplog: pytest.LogCaptureFixture) -> None:
+    async def play() -> None:
+        billing = example.install()
+        for model, cost in ("small", 0.3), ("local", 0), ("local", None):
+            data = await begin(billing, "acme")
+            data["metadata"][example.MODEL_KEY] = model
+            report = {**REPORT, "response_cost": cost, "metadata": data["metadata"]}
+            event = {"litellm_params": data, "standard_logging_object": report}
+            await billing.async_log_success_event(event, None, None, None)
+        await billing.drain()
+
+    asyncio.run(play())
+    assert [it.args for it in caplog.records if "no price" in it.message] == [("local",)]
