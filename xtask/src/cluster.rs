@@ -12,7 +12,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use headcount_testkit::broker_node::BrokerNode;
+use headcount_testkit::broker_node::{BrokerNode, in_broker_root};
 use headcount_testkit::ports;
 use headcount_testkit::process::{self, Process};
 
@@ -157,13 +157,13 @@ impl Cluster {
         let lock = File::create(dir.join("lock")).map_err(fault)?;
         lock.try_lock()
             .map_err(|_| "a cluster of this checkout is already running")?;
-        if is_ephemeral && data.exists() {
-            fs::remove_dir_all(&data).map_err(fault)?;
+        if is_ephemeral {
+            remove_data(&data).map_err(fault)?;
         }
         let port = ports::free_port();
         // The port differs in each run, the secrets and the password of the broker's user do not.
         let script = format!(
-            "cd '{}'; mkdir -p secrets broker-settings rabbitmq
+            "cd '{}'; mkdir -p secrets broker-settings
             sh '{}/deploy/make-secrets.sh' secrets broker-settings 127.0.0.1:{port}
             sed -i 's|@.*|@127.0.0.1:{port}/%2f|' secrets/amqp-url",
             data.display(),
@@ -178,7 +178,8 @@ impl Cluster {
         } else {
             "headcount@localhost".to_owned()
         };
-        let dir = data.join("rabbitmq");
+        let dir = in_broker_root(&data.join("rabbitmq"));
+        fs::create_dir_all(&dir).map_err(fault)?;
         let broker = BrokerNode::in_dir(&name, port, &dir, &settings.map_err(fault)?);
         broker.process().command.env("RABBITMQ_LOG_BASE", &logs);
         broker.start();
@@ -277,11 +278,18 @@ impl Cluster {
         self.broker.stop();
         println!("stopped; the logs are in {}", self.logs.display());
         if self.is_ephemeral {
-            fs::remove_dir_all(&self.data).map_err(|why| format!("data is left: {why}"))
+            remove_data(&self.data).map_err(|why| format!("data is left: {why}"))
         } else {
             Ok(())
         }
     }
+}
+
+/// Removes a cluster's data. A broker that runs by chroot has its part below its own root.
+fn remove_data(data: &Path) -> std::io::Result<()> {
+    let dirs = [data.to_owned(), in_broker_root(data)].into_iter();
+    dirs.filter(|dir| dir.exists())
+        .try_for_each(fs::remove_dir_all)
 }
 
 /// Environment variables with their values.

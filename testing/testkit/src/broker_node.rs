@@ -59,18 +59,45 @@ enum Installation {
     Conda(PathBuf),
 }
 
-static INSTALLATION: LazyLock<Installation> =
-    LazyLock::new(
-        || match std::env::var_os("HEADCOUNT_TEST_BROKER_ROOT").map(PathBuf::from) {
-            None => Installation::System,
-            Some(dir) if dir.join("conda-meta").is_dir() => Installation::Conda(dir),
-            Some(dir) => Installation::Chroot(dir),
-        },
-    );
+impl Installation {
+    fn in_dir(dir: PathBuf) -> Self {
+        if dir.join("conda-meta").is_dir() {
+            Self::Conda(dir)
+        } else {
+            Self::Chroot(dir)
+        }
+    }
+}
+
+static INSTALLATION: OnceLock<Installation> = OnceLock::new();
+
+fn installation() -> &'static Installation {
+    INSTALLATION.get_or_init(|| {
+        let dir = std::env::var_os("HEADCOUNT_TEST_BROKER_ROOT");
+        dir.map_or(Installation::System, |dir| Installation::in_dir(dir.into()))
+    })
+}
+
+/// Selects the RabbitMQ 4 in `dir` for this process, whatever the environment says.
+///
+/// # Panics
+/// This process has used a broker before.
+pub fn use_installation(dir: PathBuf) {
+    let is_first = INSTALLATION.set(Installation::in_dir(dir)).is_ok();
+    assert!(is_first, "a broker was chosen before");
+}
+
+/// The directory that the broker sees under the absolute `path`.
+pub fn in_broker_root(path: &Path) -> PathBuf {
+    match (other_root(), path.strip_prefix("/")) {
+        (Some(root), Ok(relative)) => root.join(relative),
+        _ => path.to_owned(),
+    }
+}
 
 /// The broker's root directory, if the broker runs by chroot.
 fn other_root() -> Option<&'static Path> {
-    match &*INSTALLATION {
+    match installation() {
         Installation::Chroot(root) => Some(root),
         Installation::System | Installation::Conda(_) => None,
     }
@@ -78,7 +105,7 @@ fn other_root() -> Option<&'static Path> {
 
 /// The major version of the broker.
 pub fn major() -> u32 {
-    match *INSTALLATION {
+    match installation() {
         Installation::System => 3,
         Installation::Chroot(_) | Installation::Conda(_) => 4,
     }
@@ -407,7 +434,7 @@ impl BrokerNode {
 /// A program of RabbitMQ for a node, in the node's root and without the settings of the system.
 fn command(program: &str, node: &str, inside: &Path) -> Command {
     let mut path = std::env::var("PATH").unwrap_or_default();
-    let mut command = match &*INSTALLATION {
+    let mut command = match installation() {
         Installation::System => Command::new(Path::new(PROGRAMS).join(program)),
         Installation::Chroot(root) => {
             let mut chroot = Command::new("chroot");
