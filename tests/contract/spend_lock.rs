@@ -40,13 +40,13 @@ async fn take(lock: &SpendLock) -> u64 {
     .await
 }
 
-/// The number of tokens, or the refusal of the declaration.
+/// The number of batons, or the refusal of the declaration.
 async fn declare(cluster: &Cluster, options: QueueDeclareOptions) -> Result<u32, String> {
     let connection = cluster.connection().await;
     let channel = connection.create_channel().await.expect("a channel");
     let declared = channel.queue_declare(QUEUE.into(), options, FieldTable::default());
-    let tokens = declared.await.map(|queue| queue.message_count());
-    tokens.map_err(|error| refusal(Err(error)))
+    let batons = declared.await.map(|queue| queue.message_count());
+    batons.map_err(|error| refusal(Err(error)))
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -90,7 +90,7 @@ async fn a_tenure_ends_with_its_connection_or_any_foreign_change_of_the_queue() 
     let connection = cluster.connection().await;
     let channel = connection.create_channel().await.unwrap();
     channel.confirm_select(Default::default()).await.unwrap();
-    // A foreign token alone changes the count. With a foreign get, only the tokens differ.
+    // A foreign baton alone changes the count. With a foreign get, only the batons differ.
     for also_gets in [false, true] {
         let tenure = take(&lock).await;
         let (options, properties) = (Default::default(), BasicProperties::default());

@@ -1,7 +1,7 @@
-//! The chain of tokens by which the broker confirms a tenure.
+//! The chain of batons by which the broker confirms a tenure.
 //!
-//! Invariant: after a confirmation, the queue has only this tenure's next token. Any other process
-//! that takes or confirms the lock destroys that token. So two consecutive confirmations prove that
+//! Invariant: after a confirmation, the queue has only this tenure's next baton. Any other process
+//! that takes or confirms the lock destroys that baton. So two consecutive confirmations prove that
 //! nobody else held the lock between them.
 
 use std::time::Duration;
@@ -22,11 +22,11 @@ pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 /// whose chain another step would break.
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 
-/// One tenure's tokens. [`Self::extend`] and [`Self::confirm`] alternate, until the first error.
+/// One tenure's batons. [`Self::extend`] and [`Self::confirm`] alternate, until the first error.
 pub(super) struct Chain<'q> {
     channel: Channel,
     queue: &'q str,
-    /// Distinguishes the tokens of different tenures.
+    /// Distinguishes the batons of different tenures.
     id: u64,
     published: u64,
     confirmed: u64,
@@ -41,7 +41,7 @@ pub(super) async fn declare(broker: &mut Broker, queue: &str) -> Result<(), Brok
     declared.await.map(drop)
 }
 
-/// Removes all tokens, which shows that the lock is free.
+/// Removes all batons, which shows that the lock is free.
 pub(super) async fn clear(connection: &Connection, queue: &str) -> lapin::Result<()> {
     purge(&connection.create_channel().await?, queue).await
 }
@@ -71,36 +71,36 @@ impl<'q> Chain<'q> {
         Ok(chain)
     }
 
-    /// Publishes the token that the next confirmation leaves in the queue.
+    /// Publishes the baton that the next confirmation leaves in the queue.
     pub(super) async fn extend(&mut self) -> Result<(), Obstacle> {
-        let token = self.token(self.published);
+        let baton = self.baton(self.published);
         self.published += 1;
         let stored = async {
-            publish(&self.channel, self.queue, &token, true)
+            publish(&self.channel, self.queue, &baton, true)
                 .await?
                 .await
         };
         match step(&mut self.last_step_at, self.queue, stored).await? {
             Confirmation::Ack(None) => Ok(()),
-            _ => Err(Obstacle::TokenRejected),
+            _ => Err(Obstacle::BatonRejected),
         }
     }
 
     /// Proves that the tenure lasted until after this call began.
     pub(super) async fn confirm(&mut self) -> Result<(), Obstacle> {
-        let expected = self.token(self.confirmed);
+        let expected = self.baton(self.confirmed);
         self.confirmed += 1;
         let options = BasicGetOptions { no_ack: true };
         let oldest = self.channel.basic_get(self.queue.into(), options);
         match step(&mut self.last_step_at, self.queue, oldest).await? {
-            // Without the count, two tenures whose tokens alternate would both pass.
+            // Without the count, two tenures whose batons alternate would both pass.
             Some(oldest) if oldest.delivery.data == expected && oldest.message_count == 1 => Ok(()),
             _ => Err(Obstacle::Contested),
         }
     }
 
-    /// Tokens are only compared, never decoded, so they need no version and no checksum.
-    fn token(&self, number: u64) -> Vec<u8> {
+    /// Batons are only compared, never decoded, so they need no version and no checksum.
+    fn baton(&self, number: u64) -> Vec<u8> {
         format!("{:016x} {number}", self.id).into_bytes()
     }
 }

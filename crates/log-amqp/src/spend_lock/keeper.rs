@@ -132,7 +132,7 @@ impl Keeper {
     async fn prepare(&mut self, broker: &mut Broker, demand: Demand) -> Result<bool, Obstacle> {
         let is_released = match broker.messages(&self.shared.queue).await {
             Ok(None) if demand == Demand::OlderCoordinator => return Ok(false),
-            Ok(tokens) => tokens.unwrap_or(0) == 0,
+            Ok(batons) => batons.unwrap_or(0) == 0,
             // The declaration below reports a refusal.
             Err(error) if is_soft(&error) => false,
             Err(error) => return Err(error.into()),
@@ -231,7 +231,7 @@ impl Keeper {
         let confirmed_at = tenure.map(|tenure| tenure.confirmed_at);
         if let (Some(confirmed_at), Some(link)) = (confirmed_at, &self.link) {
             tracing::info!("spend lock released");
-            // After a longer time, the tokens may be a successor's.
+            // After a longer time, the batons may be a successor's.
             if confirmed_at.elapsed() + CLEAR_TIMEOUT < SILENCE_MAX {
                 let cleared = chain::clear(&link.connection, &self.shared.queue);
                 let _ = timeout(CLEAR_TIMEOUT, cleared).await;

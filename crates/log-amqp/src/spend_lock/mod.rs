@@ -1,5 +1,5 @@
 //! The lock that allows one coordinator of a cluster to decide spends: a quorum queue with a chain
-//! of tokens (docs/adr/0030-spends.md).
+//! of batons (docs/adr/0030-spends.md).
 //!
 //! Invariant: if the broker confirms a tenure, no other process has held the lock since that tenure
 //! began. The proof is in `chain`. Clocks and announcements decide only who tries.

@@ -12,10 +12,10 @@ use crate::broker::error::orphan_repair;
 pub(super) enum Obstacle {
     /// The broker blocks publishers.
     Alarm,
-    /// The queue does not have exactly this tenure's tokens.
+    /// The queue does not have exactly this tenure's batons.
     Contested,
-    /// The broker did not store a token.
-    TokenRejected,
+    /// The broker did not store a baton.
+    BatonRejected,
     /// This process stalled between or during two steps of its chain.
     Paused,
     /// This coordinator does not receive its own announcements.
@@ -47,7 +47,7 @@ impl Obstacle {
                 "another coordinator took the lock, or a policy or a consumer removes messages \
                  from the queue {queue}"
             ),
-            Self::TokenRejected => format!(
+            Self::BatonRejected => format!(
                 "the queue {queue} rejected a message; the queue was deleted, or a policy sets a \
                  limit on its length"
             ),
