@@ -62,7 +62,7 @@ impl Handover {
                 if let Some(lock) = &node.spend_lock
                     && lock.confirm().await.is_some()
                 {
-                    world.violated("the spend lock is confirmed beside a rival's token");
+                    world.violated("the spend lock is confirmed beside a rival's baton");
                 }
             }
             Self::Duels => duels::duel(cluster, coordinators, &node).await,

@@ -31,7 +31,7 @@ pub(crate) use quotas::Quotas;
 use quotas::{LIMIT, METER, Spend};
 pub(crate) use tally::Tally;
 
-/// The quorum queue with the tokens of the lock.
+/// The quorum queue with the batons of the lock.
 const LOCK_QUEUE: &str = "headcount.spend-lock";
 const CLIENTS_PER_COORDINATOR: usize = 2;
 /// All clients spend at the start of such a round, so that few spends make many races.
