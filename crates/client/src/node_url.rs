@@ -131,6 +131,7 @@ mod tests {
             ("[::1]", "http://[::1]/"),
             ("a.example", "http://a.example/"),
             ("a.example:443", "https://a.example/"),
+            ("http://Bücher.example", "http://xn--bcher-kva.example/"),
         ] {
             let node_url = NodeUrl::parse(text).expect(text);
             assert_eq!(node_url.base.as_str(), base);
