@@ -19,5 +19,5 @@ slices=$(((total + SLICE_TESTS_MAX - 1) / SLICE_TESTS_MAX))
 slice=$((0x$digits % slices))
 
 echo "Slice $((slice + 1)) of $slices, from $total tests. To repeat it:" >&2
-echo "HEADCOUNT_TEST_SLICE=$digits cargo xtask test --install --only slice" >&2
+echo "HEADCOUNT_TEST_SLICE=$digits cargo xtask test --install --only cluster" >&2
 printf '%s\n' "$tests" | awk "(NR - 1) % $slices == $slice"

@@ -1,5 +1,6 @@
 # The stages of `cargo xtask test` and `cargo xtask check`, one function each. src/stages.rs has their order, levels
-# and tools, and sets $TARGET, $TOOLS, $INSTALL, a free $PORT, $THREADS, and $SKIPPED, the list of what could not run.
+# and tools, and sets $TARGET, $TOOLS, $INSTALL, $BROKER, a free $PORT, $THREADS, and $SKIPPED, the list of what could
+# not run.
 
 # All tests select the whole workspace, so that they share one build.
 tests() { cargo test --locked --workspace "$@"; }
@@ -15,19 +16,28 @@ skip() {
     case ${CI-} in '' | 0 | false) ;; *) return 1 ;; esac
 }
 
-# Prints the version of the stage's broker. Debian and conda-forge keep the plugins in different directories.
-print_broker() {
-    root=${HEADCOUNT_TEST_BROKER_ROOT-}
+# Runs a command on a broker, `system` or `4`, unless --broker has chosen one. Prints the broker's version first.
+on() (
+    root=
+    if [ "${BROKER:-$1}" = 4 ]; then
+        root=$TOOLS/rabbitmq-4
+        export HEADCOUNT_TEST_BROKER_ROOT="$root"
+    else
+        unset HEADCOUNT_TEST_BROKER_ROOT
+    fi
+    # Debian and conda-forge keep the plugins in different directories.
     for app in "$root"/usr/lib/rabbitmq/lib/*/plugins/rabbit-[0-9]* "$root"/lib/rabbitmq/plugins/rabbit-[0-9]*; do
         [ ! -e "$app" ] || { echo "RabbitMQ ${app##*/rabbit-}" && break; }
     done
-}
+    shift
+    "$@"
+)
 
 # The workspaces beside the main one.
 OTHERS='benchmarks/compare testing/fuzz testing/races testing/simulator'
 
 # The lists below have parts of test names. One stage runs each list and the others skip it, so every test has a stage.
-# A test in no list belongs to `unit`, `integration`, `contract` or `cluster-rest`.
+# A test in no list belongs to `unit`, `integration`, `contract` or `cluster-all`.
 
 # Crashes, full disks, backups and upgrades of a single node.
 STORAGE='disk::tests::crash:: ::a_fault_at_every_operation storage::backup:: storage::full_disk:: storage::off_site::
@@ -60,15 +70,6 @@ FAULTS='faults::killing_each_process faults::a_counter_alone faults::stalled_and
     procedures::a_cluster_is_backed_up forgery::forged_and_recorded the_curls_of_the_readme
     spends::two_coordinators spends::a_killed_holder expiry::an_absent'
 
-# Each repeats a kind of fault that another test brings about, with another layout or in another order.
-VARIANTS='copies::queues_deleted faults::a_broker_of_three faults::with_partitions::killing_each
-    faults::with_partitions::a_half_open late_history::a_late_counter late_history::counters_without_a_common_partition
-    late_history::partitions_that_began_empty partitions::a_cluster_with_more_counters
-    partitions::any_counter_may_be_away partitions::counters_that_die_in_turn placement::a_change_is_postponed
-    placement::a_counter_that_never_comes remaking::a_queue_that_works restore::a_counter_restored_from_an_old_copy
-    leaderless::a_new_counter taking_back::a_move testkit::brokers::a_
-    ::with_partitions_ shares::one_counter shares::the_broker'
-
 # The clients in application servers and task queues, behind names with several addresses, and under cancellation.
 HOSTS='clients/tests/test_hosts.py clients/tests/test_addresses.py clients/tests/test_cancellation.py
     clients/tests/test_reserve_fastapi.py clients/tests/test_reserve_node.py'
@@ -76,17 +77,13 @@ HOSTS='clients/tests/test_hosts.py clients/tests/test_addresses.py clients/tests
 stage_build() { tests --no-run --quiet; }
 stage_unit() { tests --lib --bins --test remote --test store -- $(skipping $STORAGE $LONGEST); }
 stage_corpus() { tests --test corpus; }
-stage_contract() { contracts $(skipping $MODEL); }
+stage_contract() { on system contracts $(skipping $MODEL); }
 stage_integration() { tests --test it -- $(skipping $STORAGE $LONGEST $BROWSER); }
 stage_storage() { tests --lib --test it -- $STORAGE $(skipping $LONGEST); }
 stage_stress() { tests --lib --test it -- $LONGEST; }
 stage_browser() { tests --test it -- $MAIN_BROWSER; }
-stage_browser_rest() { tests --test it --test cluster -- $BROWSER $(skipping $MAIN_BROWSER); }
-stage_risks() { clusters $RISKS; }
-stage_lost_node() { clusters --include-ignored $LOST_NODE; }
-stage_cluster() { clusters $FAULTS; }
-stage_cluster_rest() { clusters $(skipping $RISKS $LOST_NODE $FAULTS $BROWSER $VARIANTS); }
-stage_cluster_variants() { clusters $VARIANTS && contracts $MODEL; }
+stage_browser_rest() { on 4 tests --test it --test cluster -- $BROWSER $(skipping $MAIN_BROWSER); }
+stage_risks() { on system clusters $RISKS; }
 stage_plain_import() { cargo test --locked --package headcount-import; }
 stage_races() { cargo test --locked --manifest-path testing/races/Cargo.toml --target-dir "$TARGET"; }
 stage_instructions() { cargo xtask instructions; }
@@ -102,7 +99,7 @@ listed() {
     printf '%s\n' "$all" | grep -vxF -e "$ignored" | sed -n "s/^\(.*\): test$/$kind \1/p"
 }
 
-# The cluster and crash tests that no other stage of CI runs. The ignored tests of `cluster-long` are left out, because
+# The cluster and crash tests that CI would not run otherwise. The ignored tests of `cluster-long` are left out, because
 # their optimized build alone takes longer than a slice.
 omitted() {
     listed cluster clusters $(skipping $RISKS $LOST_NODE $FAULTS $BROWSER)
@@ -119,7 +116,7 @@ sliced() {
 }
 
 # Each commit runs a part of the omitted tests, and always the same part, so that a failure repeats.
-stage_slice() {
+slice() {
     set +x
     candidates=$(omitted)
     commit=${HEADCOUNT_TEST_SLICE:-$(git rev-parse HEAD || echo 0000000)}
@@ -131,12 +128,32 @@ stage_slice() {
     sliced stress tests --lib --test it --
 }
 
+stage_cluster() {
+    on system clusters $FAULTS
+    on 4 clusters --include-ignored $LOST_NODE
+    on 4 slice
+}
+
+stage_cluster_all() {
+    on 4 clusters $(skipping $BROWSER)
+    on 4 contracts
+    # The tests that depend most on the broker's version, once more on the oldest version.
+    BROKER=system
+    on system clusters spend_lock:: rabbitmq::
+    on system contracts $MODEL
+}
+
+# Each keeps two cores busy. Beside another one, or beside unoptimized nodes, RabbitMQ does not start in time.
+stage_cluster_long() {
+    on 4 tests --profile clusters --test cluster -- --ignored --test-threads=$((($(nproc) + 1) / 2))
+}
+
 # A renamed test must not leave its stage unnoticed.
 stage_tidy() {
     tests --test tidy
     set +x
     names=$(tests --quiet --lib --test it --test cluster --test contract -- --list)
-    for part in $STORAGE $LONGEST $BROWSER $MAIN_BROWSER $MODEL $RISKS $LOST_NODE $FAULTS $VARIANTS; do
+    for part in $STORAGE $LONGEST $BROWSER $MAIN_BROWSER $MODEL $RISKS $LOST_NODE $FAULTS; do
         case $names in *"$part"*) ;; *) echo "xtask/stages.sh: no test is named $part" && return 1 ;; esac
     done
 }
@@ -145,22 +162,6 @@ stage_tidy() {
 stage_doc_tests() {
     stage_build
     tests --doc
-}
-
-# Each keeps two cores busy. Beside another one, or beside unoptimized nodes, RabbitMQ does not start in time.
-stage_cluster_long() { tests --profile clusters --test cluster -- --ignored --test-threads=$((($(nproc) + 1) / 2)); }
-
-# The stages that use the system's broker. All other cluster tests and contracts run on RabbitMQ 4 in their own stages.
-stage_rabbitmq_4() {
-    stage_contract
-    stage_risks
-    stage_cluster
-}
-
-# The tests that depend most on the broker's version, once more on the oldest version.
-stage_rabbitmq_3() {
-    clusters spend_lock:: rabbitmq::
-    contracts $MODEL
 }
 
 stage_fmt() {
@@ -281,7 +282,7 @@ stage_simulator_long() {
 # Unoptimized nodes on two cores fall behind at the usual rate. The minutes then pass in waits for them, with few
 # faults.
 stage_torture() {
-    cargo xtask torture --debug ${INSTALL:+--install} ${HEADCOUNT_TEST_BROKER_ROOT:+--broker 4} --minutes 3 \
+    cargo xtask torture --debug ${INSTALL:+--install} --broker "${BROKER:-4}" --minutes 3 \
         --out "$TARGET/torture" -- --rate 30
 }
 

@@ -23,11 +23,10 @@ jobs:
         stages:
           - fmt,clippy,doc,deny,deploy,web,python
           - build,tidy,unit,corpus,integration,doc-tests,storage
-          - risks,lost-node
+          - risks
           - contract,cluster
           - clients,browser
           - simulator
-          - slice
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     # The tests install Debian's packages, and mount file systems.
@@ -64,17 +63,15 @@ jobs:
           - stress,races,simulator-long
           - schemathesis,clients-hosts,browser-rest
           - clients-runtimes
-          - cluster-rest
+          - cluster-all
           - generators,litellm,plain-import,instructions
-          - rabbitmq-3
-          - rabbitmq-4,torture
-          - cluster-variants
+          - torture
           - cluster-long
           - kubernetes
           - fuzz
           - packages
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 150
     container:
       image: rust:1.95.0-bookworm
       options: --init --privileged

@@ -1,4 +1,4 @@
-//! Tests of `xtask/slice.sh`, which selects the tests of the stage `slice`.
+//! Tests of `xtask/slice.sh`, which selects a part of the tests of the stage `cluster`.
 //!
 //! Invariant: a slice depends only on the commit's hash and the set of tests.
 

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use std::{fs, process, thread};
 
 use clap::Args;
-use clap::builder::PossibleValuesParser;
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use headcount_testkit::{ports, skipped};
 
 use self::Level::{All, Check, Test};
@@ -17,8 +17,8 @@ use crate::releases;
 use crate::tools::{self, Missing};
 use crate::workspace::{Workspace, run as run_command};
 
-/// Timeout of a stage. The slowest is `cluster-long` with its build, on two cores.
-const LIMIT: Duration = Duration::from_secs(60 * 60);
+/// Timeout of a stage. The slowest is `cluster-all`, on two cores.
+const LIMIT: Duration = Duration::from_secs(2 * 60 * 60);
 
 /// The timeout with `--long`.
 const LONG_LIMIT: Duration = Duration::from_secs(8 * 60 * 60);
@@ -55,24 +55,15 @@ pub struct How {
 }
 
 impl How {
-    /// The broker that a stage runs on, as the name of a tool.
-    fn broker(&self, &(name, _, tools): &Stage) -> Option<&'static str> {
-        let mut tools = tools.split_whitespace();
-        let default = tools.find(|tool| [SYSTEM_BROKER, BROKER_4].contains(tool))?;
-        Some(match self.broker.as_deref() {
-            _ if FIXED_BROKER.contains(&name) => default,
-            None => default,
-            Some("4") => BROKER_4,
-            Some(_) => SYSTEM_BROKER,
-        })
-    }
-
     /// The tools of a stage. Tests control either broker with the system's Erlang.
-    fn tools(&self, stage: &Stage) -> Vec<&'static str> {
-        let mut tools: Vec<_> = stage.2.split_whitespace().collect();
-        if let Some(broker) = self.broker(stage) {
-            tools.retain(|tool| *tool != BROKER_4);
-            tools.extend([SYSTEM_BROKER, broker]);
+    fn tools(&self, &(name, _, tools): &Stage) -> Vec<&'static str> {
+        let mut tools: Vec<_> = tools.split_whitespace().collect();
+        match self.broker.as_deref() {
+            Some("system") => tools.retain(|tool| *tool != BROKER_4),
+            Some(_) if tools.contains(&SYSTEM_BROKER) && name != SYSTEM_BROKER_ONLY => {
+                tools.push(BROKER_4);
+            }
+            _ => {}
         }
         tools
     }
@@ -102,14 +93,24 @@ const QUICK: [&str; 4] = ["fmt", "tidy", "unit", "doc-tests"];
 const SYSTEM_BROKER: &str = "rabbitmq";
 const BROKER_4: &str = "rabbitmq-4";
 
-/// The stages that `--broker` does not change.
-const FIXED_BROKER: [&str; 3] = ["rabbitmq-3", "rabbitmq-4", "kubernetes"];
+/// The stage that `--broker` does not change.
+const SYSTEM_BROKER_ONLY: &str = "kubernetes";
+
+/// Names of earlier releases, and the stages that have their tests.
+const ALIASES: [(&str, &str); 6] = [
+    ("lost-node", "cluster"),
+    ("slice", "cluster"),
+    ("cluster-rest", "cluster-all"),
+    ("cluster-variants", "cluster-all"),
+    ("rabbitmq-3", "cluster-all"),
+    ("rabbitmq-4", "cluster-all"),
+];
 
 /// A stage: its name, its level, and the tools that it needs beside a C compiler.
 type Stage = (&'static str, Level, &'static str);
 
 /// Each level begins with the stages that need no tools, and so run during the installation.
-const STAGES: [Stage; 42] = [
+const STAGES: [Stage; 37] = [
     ("build", Test, ""),
     ("tidy", Test, ""),
     ("unit", Test, ""),
@@ -132,14 +133,12 @@ const STAGES: [Stage; 42] = [
     ("contract", Check, "rabbitmq"),
     ("clients", Check, "clients web http-clients"),
     ("browser", Check, "http-clients playwright"),
-    ("cluster", Check, "rabbitmq promtool http-clients"),
     ("simulator", Check, ""),
     // After the simulator, whose build in `.ci/run` would slow these tests down.
-    ("lost-node", Check, "rabbitmq-4"),
     (
-        "slice",
+        "cluster",
         Check,
-        "rabbitmq-4 haproxy promtool http-clients playwright",
+        "rabbitmq rabbitmq-4 haproxy promtool http-clients playwright",
     ),
     ("stress", All, ""),
     ("races", All, ""),
@@ -150,29 +149,36 @@ const STAGES: [Stage; 42] = [
     (
         "browser-rest",
         All,
-        "http-clients playwright rabbitmq-4 promtool",
-    ),
-    (
-        "cluster-rest",
-        All,
-        "rabbitmq-4 haproxy promtool http-clients",
+        "http-clients playwright rabbitmq rabbitmq-4 promtool",
     ),
     ("generators", All, "generators java web"),
     ("litellm", All, "litellm"),
     ("plain-import", All, ""),
-    ("rabbitmq-3", All, "rabbitmq promtool http-clients"),
-    ("rabbitmq-4", All, "rabbitmq-4 promtool http-clients"),
-    ("cluster-variants", All, "rabbitmq-4 haproxy"),
-    ("cluster-long", All, "rabbitmq-4 promtool http-clients"),
+    (
+        "cluster-all",
+        All,
+        "rabbitmq rabbitmq-4 haproxy promtool http-clients",
+    ),
+    (
+        "cluster-long",
+        All,
+        "rabbitmq rabbitmq-4 promtool http-clients",
+    ),
     ("kubernetes", All, "rabbitmq kubernetes"),
-    ("torture", All, "rabbitmq-4"),
+    ("torture", All, "rabbitmq rabbitmq-4"),
     ("instructions", All, "valgrind"),
     ("fuzz", All, "c++ cargo-fuzz"),
     ("packages", All, "actionlint http-clients"),
 ];
 
-fn names() -> PossibleValuesParser {
-    STAGES.map(|(name, ..)| name).into()
+/// Parses the name of a stage, or one of its aliases.
+fn names() -> impl TypedValueParser<Value = String> {
+    let aliases = ALIASES.map(|(alias, _)| PossibleValue::new(alias).hide(true));
+    let names = STAGES.map(|(name, ..)| PossibleValue::new(name));
+    PossibleValuesParser::new(names.into_iter().chain(aliases)).map(|name| {
+        let aliased = ALIASES.iter().find(|(alias, _)| *alias == name);
+        aliased.map_or(name, |(_, stage)| (*stage).to_owned())
+    })
 }
 
 /// Runs `cargo xtask test`.
@@ -238,22 +244,18 @@ fn run_while_installing(
 }
 
 fn run_stage(workspace: &Workspace, how: &How, stage: &Stage, skips: &Path) -> Result<(), String> {
-    let (name, broker) = (stage.0, how.broker(stage));
+    let name = stage.0;
     println!("\n=== {name} ===");
     // Tests around a broker often wait for elections, timeouts and restarts.
     let threads = 1 + thread::available_parallelism().map_or(1, usize::from);
-    let version = broker.map_or("", |_| "print_broker;");
-    let script = format!(". xtask/stages.sh; {version} set -x; {}", function(name));
+    let script = format!(". xtask/stages.sh; set -x; {}", function(name));
     let mut shell = workspace.shell(&script);
     shell
         .env("PORT", ports::free_port().to_string())
         .env(skipped::LIST_VARIABLE, skips)
         .env("THREADS", threads.to_string())
+        .env("BROKER", how.broker.as_deref().unwrap_or_default())
         .env("INSTALL", if how.install { "1" } else { "" });
-    if broker == Some(BROKER_4) {
-        let root = workspace.target.join("tools/rabbitmq-4");
-        shell.env("HEADCOUNT_TEST_BROKER_ROOT", root);
-    }
     if name == "cluster-long" {
         shell.env(releases::VARIABLE_0_7, releases::build_0_7(workspace)?);
     }
@@ -306,24 +308,44 @@ mod tests {
     }
 
     #[test]
-    fn stages_run_on_their_own_broker_unless_one_is_chosen() {
-        let on = |broker, flags: &[&str]| {
+    fn a_stage_needs_rabbitmq_4_only_if_it_runs_on_it() {
+        let needing = |flags: &[&str]| {
             let (how, mut stages) = (options(flags).how, chosen(flags));
-            stages.retain(|stage| how.broker(stage) == Some(broker));
-            for tools in stages.iter().map(|stage| how.tools(stage)) {
-                assert!(tools.contains(&SYSTEM_BROKER));
-                assert_eq!(tools.contains(&BROKER_4), broker == BROKER_4);
-            }
-            stages.iter().map(|stage| stage.0).collect::<Vec<_>>()
+            stages.retain(|stage| how.tools(stage).contains(&BROKER_4));
+            assert!((stages.iter()).all(|stage| how.tools(stage).contains(&SYSTEM_BROKER)));
+            Vec::from_iter(stages.iter().map(|stage| stage.0)).join(" ")
         };
-        assert!(on(BROKER_4, &[]).is_empty());
-        assert_eq!(on(BROKER_4, &["--broker=4"]), ["risks"]);
-        // The stage `rabbitmq-4` repeats the first three.
-        let old = ["risks", "contract", "cluster", "rabbitmq-3", "kubernetes"];
-        assert_eq!(on(SYSTEM_BROKER, &["--all"]), old);
-        assert_eq!(on(SYSTEM_BROKER, &["--all", "--broker=4"]), old[3..]);
-        assert_eq!(on(BROKER_4, &["--all", "--broker=system"]), ["rabbitmq-4"]);
-        assert!(on(SYSTEM_BROKER, &["--all", "--broker=system"]).contains(&"slice"));
+        assert_eq!(needing(&[]), "");
+        assert_eq!(needing(&["--broker=4"]), "risks");
+        let usual = "cluster browser-rest cluster-all cluster-long torture";
+        assert_eq!(needing(&["--all"]), usual);
+        let all = format!("risks contract {usual}");
+        assert_eq!(needing(&["--all", "--broker=4"]), all);
+        assert_eq!(needing(&["--all", "--broker=system"]), "");
+    }
+
+    #[test]
+    fn a_chosen_broker_overrides_the_default_of_a_command() {
+        let workspace = Workspace::find().expect("built here");
+        let script = r#". xtask/stages.sh; on "$0" sh -c 'echo "[$HEADCOUNT_TEST_BROKER_ROOT]"'"#;
+        for (default, chosen, end) in [
+            ("system", "", "[]\n"),
+            ("4", "", "/rabbitmq-4]\n"),
+            ("system", "4", "/rabbitmq-4]\n"),
+            ("4", "system", "[]\n"),
+        ] {
+            let mut shell = workspace.shell(script);
+            let ran = headcount_testkit::process::run(shell.arg(default).env("BROKER", chosen), "");
+            assert!(ran.stdout.ends_with(end), "{default}, {chosen}: {ran:?}");
+        }
+    }
+
+    #[test]
+    fn each_former_stage_still_selects_its_tests() {
+        for (alias, stage) in ALIASES {
+            let names = chosen(&["--only", alias]).into_iter().map(|stage| stage.0);
+            assert_eq!(Vec::from_iter(names), [stage]);
+        }
     }
 
     #[test]
