@@ -11,6 +11,7 @@
 )]
 
 mod bench;
+mod changed;
 mod cluster;
 mod dist;
 mod instructions;

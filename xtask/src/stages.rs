@@ -13,9 +13,9 @@ use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use headcount_testkit::{ports, skipped};
 
 use self::Level::{All, Check, Test};
-use crate::releases;
 use crate::tools::{self, Missing};
 use crate::workspace::{Workspace, run as run_command};
+use crate::{changed, releases};
 
 /// Timeout of a stage. The slowest is `cluster-all`, on two cores.
 const LIMIT: Duration = Duration::from_secs(2 * 60 * 60);
@@ -34,6 +34,10 @@ pub struct Options {
     /// Every stage: also those of `check`, all clusters, the torture, fuzzing and the packages
     #[arg(long, conflicts_with = "only")]
     all: bool,
+    /// The stages that the changes since a commit touch, of any level [default: since the upstream
+    /// branch, or else since HEAD]
+    #[arg(long, value_name = "COMMIT", conflicts_with_all = ["quick", "all", "only"])]
+    changed: Option<Option<String>>,
     /// Run only these stages, of any level
     #[arg(long, value_name = "STAGE,…", value_delimiter = ',', value_parser = names())]
     only: Vec<String>,
@@ -186,7 +190,16 @@ fn names() -> impl TypedValueParser<Value = String> {
 /// # Errors
 /// A tool is missing, or a stage fails.
 pub fn test(workspace: &Workspace, options: &Options) -> Result<(), String> {
-    run(workspace, &options.how, |stage| options.chooses(stage))
+    let Some(base) = &options.changed else {
+        return run(workspace, &options.how, |stage| options.chooses(stage));
+    };
+    let paths = changed::paths(workspace, base.as_deref())?;
+    if paths.is_empty() {
+        return Err("nothing has changed; name an earlier commit, as in --changed=HEAD~1".into());
+    }
+    let names = changed::stages(paths.iter().map(String::as_str));
+    println!("stages: {}", Vec::from_iter(names.clone()).join(","));
+    run(workspace, &options.how, |stage| names.contains(stage.0))
 }
 
 /// Runs `cargo xtask check`.
