@@ -6,7 +6,8 @@ use super::results::ABSENT;
 use crate::workspace::{Workspace, output};
 
 /// Names and commands for the header of the report.
-const FACTS: [(&str, &str); 12] = [
+const FACTS: [(&str, &str); 13] = [
+    ("Headcount", concat!("echo ", env!("CARGO_PKG_VERSION"))),
     (
         "processor",
         "sed -n 's/^model name.*: //p' /proc/cpuinfo | head -n 1",
@@ -44,7 +45,7 @@ const FACTS: [(&str, &str); 12] = [
     ),
     (
         "RabbitMQ",
-        "dpkg-query --show --showformat '${source:Upstream-Version}' rabbitmq-server",
+        r#". xtask/stages.sh; BROKER=4; on 4 : | cut -d ' ' -f 2"#,
     ),
 ];
 

@@ -26,6 +26,7 @@ use std::process::Command;
 use std::time::Instant;
 
 use clap::Args;
+use headcount_testkit::broker_node;
 
 use crate::workspace::{BUILD_LIMIT, Workspace, output, run as run_command, stop_signal};
 use crate::{pgo, tools};
@@ -60,13 +61,13 @@ const RATES: [&str; 4] = [
 /// What `cargo xtask bench` is asked for.
 #[derive(Debug, Args)]
 pub struct Options {
-    /// Also 50 million ids, clusters, usage, files and the engine; rewrites the performance page
+    /// All figures of the manual and the README; rewrites them
     #[arg(long)]
     full: bool,
-    /// Also the limits of the engine, up to a billion items
-    #[arg(long)]
-    billion: bool,
-    /// Measure only these rows, which docs/reports/RESULTS.md names above each table
+    /// Also what no page shows, such as the engine with a billion items
+    #[arg(long, alias = "billion")]
+    extra: bool,
+    /// Measure only these rows, which xtask/src/bench/plan.toml defines
     #[arg(long, value_name = "ROW,…", value_delimiter = ',')]
     rows: Vec<u8>,
     /// Replace the published figures of these rows
@@ -112,8 +113,8 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
     if !(options.seconds > 0.0 && options.seconds <= 600.0) {
         return Err("--seconds is more than 0 and at most 600".to_owned());
     }
-    let scale = match (options.billion, options.full) {
-        (true, _) => Scale::Billion,
+    let scale = match (options.extra, options.full) {
+        (true, _) => Scale::Extra,
         (false, true) => Scale::Full,
         (false, false) => Scale::Headline,
     };
@@ -124,6 +125,7 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
     let earlier = options.resume.then(|| resumed(workspace, &path));
     let earlier = earlier.transpose()?;
     tools::prepare(workspace, &plan::needed(&runs), !options.no_install)?;
+    broker_node::use_installation(workspace.target.join("tools/rabbitmq-4"));
     let tools = build(workspace, options, &runs)?;
     for dir in [&report, &tools.scratch] {
         create(dir)?;
@@ -170,7 +172,7 @@ fn show(
     } else if !options.rows.is_empty() {
         return Ok(());
     }
-    if options.publish || (options.full || options.billion) && options.output.is_none() {
+    if options.publish || (options.full || options.extra) && options.output.is_none() {
         results.write(&path)?;
         return publish(workspace, plan, &results);
     }

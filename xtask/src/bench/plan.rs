@@ -56,8 +56,6 @@ pub struct Table {
     pub reference: Option<String>,
     #[serde(default)]
     pub spread: bool,
-    #[serde(default)]
-    pub relative: bool,
     pub columns: Vec<(String, String)>,
     pub lines: Vec<Line>,
 }
@@ -119,11 +117,11 @@ pub struct Work {
 pub enum Scale {
     /// One node against Valkey and Kvrocks.
     Headline,
-    /// Also 50 million ids, clusters, usage, files and the engine.
+    /// All figures of the manual.
     #[default]
     Full,
-    /// The limits of the engine, up to a billion items.
-    Billion,
+    /// Also what no page shows, such as the engine with a billion items.
+    Extra,
 }
 
 fn one() -> u32 {
@@ -235,7 +233,7 @@ impl<'a> Run<'a> {
     }
 
     /// The tools that its work and its contender need in addition to those for building.
-    fn needs(&self) -> [Option<&'a str>; 3] {
+    fn needs(&self) -> [Option<&'a str>; 4] {
         let of_work = match self.work {
             work if work.usage.is_some() => Some(work.environment()),
             work => work.files.then_some("file-tools"),
@@ -246,7 +244,9 @@ impl<'a> Run<'a> {
             _ => None,
         };
         let has_broker = self.cluster.is_some() || self.needs_empty_broker();
-        [has_broker.then_some("rabbitmq"), of_work, of_contender]
+        // The system's Erlang controls the broker.
+        let [erlang, broker] = ["rabbitmq", "rabbitmq-4"].map(|it| has_broker.then_some(it));
+        [erlang, broker, of_work, of_contender]
     }
 }
 
@@ -358,7 +358,7 @@ mod tests {
     #[test]
     fn no_key_comes_twice_and_an_unknown_row_is_an_error() {
         let plan = Plan::read().expect("a plan");
-        let keys = keys(&plan, &[], Scale::Billion);
+        let keys = keys(&plan, &[], Scale::Extra);
         assert_eq!(keys.iter().collect::<BTreeSet<_>>().len(), keys.len());
         assert!(plan.runs(&[200], Scale::Full).is_err());
     }
@@ -372,6 +372,19 @@ mod tests {
                 let of = line.of(&table.columns[0].1);
                 assert!(keys.contains(&key(&of)), "{}: {of}", table.name);
             }
+        }
+    }
+
+    #[test]
+    fn a_full_run_measures_nothing_that_no_page_shows() {
+        let plan = Plan::read().expect("a plan");
+        let lines = Vec::from_iter(plan.tables.iter().flat_map(|table| &table.lines));
+        for run in plan.runs(&[], Scale::Full).expect("rows") {
+            let work = format!("{}/", run.work.name);
+            assert!(
+                lines.iter().any(|line| line.of.starts_with(&work)),
+                "{work}"
+            );
         }
     }
 
@@ -426,7 +439,10 @@ mod tests {
         assert_eq!(needs(&[29], Scale::Headline), [true, true, false, true]);
         let script_on_cluster = plan.runs(&[33], Scale::Headline).expect("a row");
         let tools = BTreeSet::from_iter(needed(&script_on_cluster));
-        assert_eq!(tools, ["cc", "rabbitmq", "chdb", "postgresql"].into());
+        assert_eq!(
+            tools,
+            ["cc", "rabbitmq", "rabbitmq-4", "chdb", "postgresql"].into()
+        );
         let billing = plan.runs(&[36], Scale::Headline).expect("a row");
         let tools = BTreeSet::from_iter(needed(&billing));
         assert_eq!(tools, ["cc", "billing", "postgresql"].into());

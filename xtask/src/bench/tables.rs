@@ -49,9 +49,14 @@ pub fn fill(page: &str, plan: &Plan, results: &Results) -> Result<String, String
     Ok(filled)
 }
 
-/// The machine and the versions of the contenders.
+/// The release, the machine and the versions of the contenders.
 fn machine(results: &Results) -> String {
-    format!("Measured with: {}.\n", list_facts(results.machine.iter()))
+    let facts = list_facts(results.machine.iter());
+    let mut text = format!("Measured at commit `{}` with: {facts}.\n", results.commit);
+    if !results.updates.is_empty() {
+        text += "[The report](../reports/RESULTS.md) names the tables that a later run replaced.\n";
+    }
+    text
 }
 
 /// A table with the median of each figure. It omits lines that were not measured.
@@ -69,12 +74,7 @@ pub fn markdown(table: &Table, results: &Results) -> String {
         for (_, key) in &table.columns {
             let of = line.of(key);
             let found = summary(&results.series(&of));
-            let base = summary(&results.series(&table.lines[0].of(key)));
-            cells.push(match (found, base.filter(|_| table.relative)) {
-                (None, _) => String::new(),
-                (Some(found), Some(base)) => format!("{} ×", digits(found.median / base.median)),
-                (Some(found), None) => cell(&of, found, table.spread),
-            });
+            cells.push(found.map_or_else(String::new, |found| cell(&of, found, table.spread)));
         }
         if cells[1..].iter().all(String::is_empty) {
             continue;
