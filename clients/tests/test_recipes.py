@@ -6,6 +6,7 @@ Invariant: the commands come from the pages, and run with the real jq, curl and 
 import json
 import os
 import re
+import shutil
 import subprocess
 from collections.abc import Callable
 from pathlib import Path
@@ -56,6 +57,7 @@ class Shell:
 
 @pytest.fixture
 def shell(proxy: Proxy, tmp_path: Path) -> Shell:
+    shutil.copytree(ROOT / "examples/forgetting", tmp_path, dirs_exist_ok=True)
     return Shell(proxy, tmp_path)
 
 
