@@ -25,6 +25,7 @@ pub fn blocks(heading: &str, language: &str) -> Vec<String> {
         "docs/operating/secrets.md",
         "docs/operating/backup.md",
         "docs/operating/repairs.md",
+        "docs/appendix/older-releases.md",
     ];
     let text = pages.map(page).concat().replace("\\\n", "");
     let mut lines = text.lines().skip_while(|line| *line != heading);

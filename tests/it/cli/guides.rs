@@ -14,6 +14,16 @@ const FORGETTING: &str = include_str!("../../../docs/guides/forgetting.md");
 const LIMITS: &str = include_str!("../../../docs/guides/limits.md");
 const RETENTION: &str = include_str!("../../../docs/guides/retention.md");
 
+/// The scripts that a page may tell its reader to copy.
+const SCRIPTS: [(&str, &str); 3] = [
+    ("billed-users.sh", BILLED_USERS),
+    ("rename.py", RENAME),
+    ("gone.sh", GONE),
+];
+const BILLED_USERS: &str = include_str!("../../../examples/billed-users.sh");
+const RENAME: &str = include_str!("../../../examples/forgetting/rename.py");
+const GONE: &str = include_str!("../../../examples/forgetting/gone.sh");
+
 /// A reader's service and working directory.
 struct Shell {
     node: Node,
@@ -33,9 +43,10 @@ impl Shell {
 /// Follows a page against a new service, in an empty directory.
 fn follow(page: &str) -> Shell {
     let (node, dir) = (Node::start(&[]), tempfile::tempdir().expect("a directory"));
-    if page == BILLING {
-        let script = include_str!("../../../examples/billed-users.sh");
-        std::fs::write(dir.path().join("billed-users.sh"), script).expect("a copy");
+    for (name, script) in SCRIPTS {
+        if page.contains(name) {
+            std::fs::write(dir.path().join(name), script).expect("a copy");
+        }
     }
     let shell = Shell { node, dir };
     let (mut printed, mut compared) = (String::new(), 0);
@@ -190,7 +201,7 @@ fn the_guide_to_undoing_is_true() {
 
 #[test]
 fn the_guide_to_upgrading_has_every_batch_format() {
-    let page = include_str!("../../../docs/operating/upgrading.md");
+    let page = include_str!("../../../docs/appendix/older-releases.md");
     for version in 2..=headcount_log::wire::VERSION_READ_MAX {
         assert!(page.contains(&format!("\n| {version} | ")), "{version}");
     }

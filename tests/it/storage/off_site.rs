@@ -16,7 +16,9 @@ use headcount_testkit::docs;
 /// The manual's blocks of commands: settings, copy, retag and restore.
 fn recipe() -> [String; 4] {
     let blocks = docs::blocks("## A copy somewhere else", "sh");
-    blocks.try_into().expect("four blocks")
+    let [settings, copy, restore]: [String; 3] = blocks.try_into().expect("three blocks");
+    let retag = docs::blocks("## Tag earlier restic copies", "sh").concat();
+    [settings, copy, retag, restore]
 }
 
 /// Runs commands of the recipe with all paths below `root`. Returns their output.
