@@ -112,8 +112,12 @@ fn no_documented_command_compiles_a_dependency_again() {
 /// The image and `cargo install` select only this package.
 #[test]
 fn the_program_alone_lacks_the_test_features() {
-    let program = UnitGraph::of("build --package headcount");
-    let causes = program.recompiled_after(&UnitGraph::of("test --workspace"));
-    let is_tokio = |cause: &String| cause.starts_with("tokio@") && cause.contains("test-util");
-    assert!(causes.iter().any(is_tokio), "{causes:#?}");
+    let has_test_util = |command| {
+        let mut units = UnitGraph::of(command).units.into_iter();
+        units.any(|unit| {
+            unit.pkg_id.contains("#tokio@") && unit.features.iter().any(|it| it == "test-util")
+        })
+    };
+    assert!(has_test_util("test --workspace"));
+    assert!(!has_test_util("build --package headcount"));
 }
