@@ -185,6 +185,35 @@ stage_clippy() {
 
 stage_doc() { RUSTDOCFLAGS='-D warnings' cargo doc --locked --no-deps --workspace --document-private-items; }
 
+# The last release, whose exported items every crate must keep.
+RELEASE=45519acf
+
+# Describes the libraries of the workspace in $1, as JSON in $2/doc. cargo-semver-checks would do so without the lock
+# file, and once for each crate. The format is unstable, but the compiler is pinned.
+describe_exports() (
+    cd "$1"
+    json='-Z unstable-options --output-format=json'
+    RUSTC_BOOTSTRAP=1 RUSTDOCFLAGS="$json --document-private-items --document-hidden-items --cap-lints=allow" \
+        cargo doc --locked --no-deps --lib --workspace --all-features --target-dir "$2"
+)
+
+# By their numbers, releases before 1.0 could break anything. They are held to the rules of a minor release.
+stage_semver() {
+    released=$TARGET/xtask/semver/$RELEASE current=$TARGET/xtask/semver/current
+    rm -rf "$released/sources" "$current/doc"
+    mkdir -p "$released/sources"
+    git archive --output "$released/sources.tar" "$RELEASE"
+    tar -xf "$released/sources.tar" -C "$released/sources"
+    describe_exports "$released/sources" "$released"
+    describe_exports . "$current"
+    status=0
+    for old in "$released"/doc/*.json; do
+        cargo semver-checks --release-type minor --baseline-rustdoc "$old" --current-rustdoc "$current/doc/${old##*/}" ||
+            status=1
+    done
+    return "$status"
+}
+
 stage_deploy() {
     hadolint --no-color --failure-threshold=info Dockerfile
     promtool check rules deploy/prometheus-rules.yml

@@ -68,6 +68,7 @@ jobs:
           - torture
           - cluster-long
           - kubernetes
+          - semver
           - fuzz
           - packages
     runs-on: ubuntu-24.04
@@ -78,7 +79,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # The test of the packages installs the Python client from this clone.
+          # Some stages need an earlier release, or install the Python client from this clone.
           fetch-depth: 0
           persist-credentials: false
       - uses: actions/setup-node@v5

@@ -17,7 +17,10 @@ const RULES: [(&str, &str); 29] = [
     ("*.rs *Cargo.toml *Cargo.lock .cargo/ rust-toolchain", RUST),
     ("clippy.toml rustfmt.toml", "fmt clippy"),
     ("*Cargo.toml *Cargo.lock deny.toml", "deny packages"),
-    ("src/ crates/ testing/testkit/ testing/checker/", "risks"),
+    (
+        "src/ crates/ testing/testkit/ testing/checker/",
+        "risks semver",
+    ),
     (
         "crates/store/",
         "storage stress races simulator simulator-long cluster-all instructions fuzz",
@@ -124,7 +127,10 @@ mod tests {
     #[test]
     fn a_path_has_the_stages_of_all_its_rules() {
         assert_eq!(selected("LICENSE-MIT"), "tidy");
-        assert_eq!(selected("docs/guides/a.md"), "clients integration tidy");
+        assert_eq!(
+            selected("docs/guides/events.md"),
+            "clients integration tidy"
+        );
         let callback = "clients integration litellm python tidy";
         assert_eq!(selected("examples/litellm/a.py"), callback);
         let store = stages(["crates/store/src/lib.rs"]);

@@ -114,7 +114,7 @@ const ALIASES: [(&str, &str); 6] = [
 type Stage = (&'static str, Level, &'static str);
 
 /// Each level begins with the stages that need no tools, and so run during the installation.
-const STAGES: [Stage; 37] = [
+const STAGES: [Stage; 38] = [
     ("build", Test, ""),
     ("tidy", Test, ""),
     ("unit", Test, ""),
@@ -170,6 +170,7 @@ const STAGES: [Stage; 37] = [
     ),
     ("kubernetes", All, "rabbitmq kubernetes"),
     ("torture", All, "rabbitmq rabbitmq-4"),
+    ("semver", All, "cargo-semver-checks"),
     ("instructions", All, "valgrind"),
     ("fuzz", All, "c++ cargo-fuzz"),
     ("packages", All, "actionlint http-clients"),

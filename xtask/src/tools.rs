@@ -336,6 +336,7 @@ fn pinned() -> Vec<Tool> {
         requirements("litellm", "testing/litellm"),
         conda_or(cargo("cargo-deny", "0.19.0"), "0.19.0"),
         cargo("cargo-fuzz", "0.13.2"),
+        cargo("cargo-semver-checks", "0.51.0"),
         python(
             "schemathesis",
             "4.32.5",
