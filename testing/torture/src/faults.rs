@@ -178,7 +178,7 @@ const SPEND_LOCK: &str = "headcount.spend-lock";
 pub(crate) struct Scene<'a> {
     pub cluster: &'a mut Cluster,
     pub load: Load,
-    /// `None` during an upgrade.
+    /// `None` during an upgrade from a release without spends.
     pub spenders: Option<Spenders>,
     pub counters: Vec<String>,
     /// The disk of the last counter, which can be filled.

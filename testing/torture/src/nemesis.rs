@@ -52,6 +52,9 @@ pub(crate) async fn upgrade(scene: &mut Scene<'_>, history: &History) {
     for name in names {
         println!("upgrading {name}");
         inflict(scene, Kind::Upgraded, &name, history).await;
+        if let Some(spenders) = &scene.spenders {
+            spenders.get_decisions().await;
+        }
     }
     println!("sealing the cluster");
     scene.cluster.seal();

@@ -206,6 +206,14 @@ async fn use_earlier_release(scene: &mut Scene<'_>, program: &Path, books: &mut 
     }
 }
 
+/// Starts the clients that spend, and waits until both coordinators return decisions.
+async fn start_spending(scene: &mut Scene<'_>, rate: u32, history: &History) {
+    let listener = history.clone();
+    let listener = move |event: &SpendEvent| listener.note(Entry::Spend(event.clone()));
+    let spenders = Spenders::start(scene.cluster, rate, Box::new(listener));
+    scene.spenders.insert(spenders).get_decisions().await;
+}
+
 async fn torment_and_check(mut scene: Scene<'_>, start: &Start, args: &Args, history: &History) {
     let deadline = Instant::now() + Duration::from_secs(60 * args.minutes);
     scene.load.flows().await;
@@ -220,15 +228,17 @@ async fn torment_and_check(mut scene: Scene<'_>, start: &Start, args: &Args, his
     let mut books = Books::new(args.state.join("books"));
     if let Some(program) = &args.upgrade_from {
         use_earlier_release(&mut scene, program, &mut books).await;
+        if scene.cluster.get(0, "/spend").await.status != 404 {
+            start_spending(&mut scene, args.rate, history).await;
+        }
         nemesis::upgrade(&mut scene, history).await;
     }
     // Not earlier: a node of an earlier release may have no such routes.
     scene.load.add_events();
     scene.load.add_readings();
-    let listener = history.clone();
-    let listener = move |event: &SpendEvent| listener.note(Entry::Spend(event.clone()));
-    let spenders = Spenders::start(scene.cluster, args.rate, Box::new(listener));
-    scene.spenders.insert(spenders).get_decisions().await;
+    if scene.spenders.is_none() {
+        start_spending(&mut scene, args.rate, history).await;
+    }
     scene.load.flows().await;
     // Readings of release 0.4 have no ids, so a closing would take their corrections for losses.
     if args.upgrade_from.is_none() || !books.is_empty() {
