@@ -138,7 +138,7 @@ def limits(workload: Workload, spend: Spend, maximum: int) -> bytes:
 
 def requests(service: Headcount, workload: Workload, seconds: int, acknowledged: Acknowledged) -> Iterator[bytes]:
     """The requests of one connection. The caller takes the next request when the previous one is answered."""
-    estimate, settlement = VALUES % ESTIMATED_TOKENS, VALUES % SETTLED_TOKENS + b'"revision":1}'
+    estimate, settlement = VALUES % ESTIMATED_TOKENS, VALUES % SETTLED_TOKENS + b'"revision":2}'
     tokens = SETTLED_TOKENS if workload.is_settled else ESTIMATED_TOKENS
     authorization = service.headers["Authorization"].encode()
     began = time.perf_counter()
