@@ -13,6 +13,8 @@ def test_each_example_prints_what_the_readme_shows(app, proxy, tmp_path):
     where = {"cwd": tmp_path, "env": {**os.environ, "PATH": path, "HEADCOUNT_URL": proxy.url, "PYTHONPATH": app}}
     # A block without a language is a diagram.
     (_, set_up), *examples = (block for block in re.findall(r"```(\w*)\n(.*?)```", readme, re.S) if block[0])
+    # These need Docker. The stage `deploy` checks their files.
+    examples.remove(("sh", "docker-compose build\ndocker-compose up\n"))
     assert all(line.startswith("cargo ") for line in set_up.splitlines())
     assert {language for language, _ in examples} == {"sh", "text", "python"}
     printed = ""
