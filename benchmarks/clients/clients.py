@@ -1,6 +1,6 @@
 """Measures the items and readings per second that one process of each client makes durable.
 
-docs/performance/scaling-and-clients.md has the command.
+docs/performance/method.md has the command.
 """
 
 import argparse
