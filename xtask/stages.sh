@@ -37,7 +37,8 @@ on() (
 OTHERS='benchmarks/compare testing/fuzz testing/races testing/simulator'
 
 # The lists below have parts of test names. One stage runs each list and the others skip it, so every test has a stage.
-# A test in no list belongs to `unit`, `integration`, `contract` or `cluster-all`.
+# A test in no list belongs to `unit`, `integration`, `contract` or `cluster-all`. `cluster-all` also repeats RISKS,
+# FAULTS and MODEL on RabbitMQ 4.
 
 # Crashes, full disks, backups and upgrades of a single node.
 STORAGE='disk::tests::crash:: ::a_fault_at_every_operation storage::backup:: storage::full_disk:: storage::off_site::

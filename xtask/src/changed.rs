@@ -13,7 +13,7 @@ const ALWAYS: &str = "tidy";
 const RUST: &str = "build unit corpus integration fmt clippy doc doc-tests";
 
 /// Patterns of paths, and their stages. A pattern is a prefix, or after `*` a suffix.
-const RULES: [(&str, &str); 29] = [
+const RULES: [(&str, &str); 32] = [
     ("*.rs *Cargo.toml *Cargo.lock .cargo/ rust-toolchain", RUST),
     ("clippy.toml rustfmt.toml", "fmt clippy"),
     ("*Cargo.toml *Cargo.lock deny.toml", "deny packages"),
@@ -27,7 +27,7 @@ const RULES: [(&str, &str); 29] = [
     ),
     (
         "crates/coordinator/ crates/counter/ crates/log/ crates/rpc",
-        "contract races simulator simulator-long cluster-all instructions fuzz",
+        "contract races simulator simulator-long cluster cluster-all instructions fuzz",
     ),
     (
         "crates/log-amqp/ crates/cluster/ crates/auth/",
@@ -35,7 +35,7 @@ const RULES: [(&str, &str); 29] = [
     ),
     (
         "crates/http/ crates/keys/ schemathesis.toml xtask/schemathesis",
-        "stress clients schemathesis generators",
+        "stress clients schemathesis generators cluster-all",
     ),
     ("crates/http/assets/ xtask/web/", "web browser browser-rest"),
     (
@@ -58,7 +58,15 @@ const RULES: [(&str, &str); 29] = [
     ),
     ("*.py *ruff.toml", "python"),
     // Tests run the commands of the manual and of the examples.
-    ("*.md examples/", "integration clients"),
+    ("*.md examples/", "unit integration clients"),
+    (
+        "docs/operating/ docs/cluster/ docs/appendix/",
+        "storage cluster-all",
+    ),
+    (
+        "docs/guides/retention.md docs/cluster/rabbitmq.md",
+        "cluster-long",
+    ),
     ("README.md packaging/ .github/", "unit packages"),
     (
         "deploy/ Dockerfile docker-compose.yml .dockerignore",
@@ -68,9 +76,16 @@ const RULES: [(&str, &str); 29] = [
         "deploy/kubernetes/ docs/operating/kubernetes.md testing/kubernetes/ Dockerfile",
         "kubernetes",
     ),
-    ("tests/it/ tests/fixtures/", "storage stress browser"),
-    ("tests/cluster/", "cluster-all cluster-long"),
+    (
+        "tests/it/ tests/fixtures/ tests/common/",
+        "unit integration storage stress browser browser-rest",
+    ),
+    ("tests/cluster/", "cluster-all cluster-long browser-rest"),
     ("tests/contract/", "contract"),
+    (
+        "tests/contract/ tests/fixtures/ tests/common/",
+        "cluster-all",
+    ),
     ("testing/simulator/", "simulator simulator-long"),
     ("testing/races/", "races"),
     ("testing/fuzz/", "corpus fuzz"),
@@ -129,13 +144,15 @@ mod tests {
         assert_eq!(selected("LICENSE-MIT"), "tidy");
         assert_eq!(
             selected("docs/guides/events.md"),
-            "clients integration tidy"
+            "clients integration tidy unit"
         );
-        let callback = "clients integration litellm python tidy";
+        let callback = "clients integration litellm python tidy unit";
         assert_eq!(selected("examples/litellm/a.py"), callback);
         let store = stages(["crates/store/src/lib.rs"]);
         assert!(store.is_superset(&["unit", "clippy", "races", "risks"].into()));
         assert!(!store.contains("litellm"));
+        assert!(stages(["docs/operating/backup.md"]).contains("cluster-all"));
+        assert!(stages(["tests/it/node.mjs"]).contains("integration"));
         assert!(stages([]).is_empty());
     }
 
