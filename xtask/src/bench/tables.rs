@@ -52,7 +52,7 @@ pub fn fill(page: &str, plan: &Plan, results: &Results) -> Result<String, String
 /// The release, the machine and the versions of the contenders.
 fn machine(results: &Results) -> String {
     let facts = list_facts(results.machine.iter());
-    let mut text = format!("Measured at commit `{}` with: {facts}.\n", results.commit);
+    let mut text = format!("The figures are for: {facts}.\n");
     if !results.updates.is_empty() {
         text += "[The report](../reports/RESULTS.md) names the tables that a later run replaced.\n";
     }
