@@ -115,9 +115,9 @@ class Job(NamedTuple):
 class Spender:
     """Spends at a fixed rate. A latency counts from when the spend was due, so it includes any wait for a thread."""
 
-    def __init__(self, contender: Contender) -> None:
-        self.contender = contender
-        self.contents = Readings(CURRENT, SPEND_CONTENTS, CURRENT).objects()
+    def __init__(self, contender: Contender, series: int = CURRENT, connections: int = SPEND_CONNECTIONS) -> None:
+        self.contender, self.connections = contender, connections
+        self.contents = Readings(CURRENT, SPEND_CONTENTS, series).objects()
         self.numbers = itertools.count()
         self.start, self.end = time.perf_counter(), math.inf
         # When each spend was due, and its latency in seconds.
@@ -140,8 +140,8 @@ class Spender:
     @contextlib.contextmanager
     def running(self) -> Iterator[None]:
         """Every spend that is due before the context ends is sent and awaited."""
-        with ThreadPoolExecutor(SPEND_CONNECTIONS) as pool:
-            senders = [pool.submit(self.send) for _ in range(SPEND_CONNECTIONS)]
+        with ThreadPoolExecutor(self.connections) as pool:
+            senders = [pool.submit(self.send) for _ in range(self.connections)]
             try:
                 yield
             finally:

@@ -156,7 +156,8 @@ def requests(service: Headcount, workload: Workload, seconds: int, acknowledged:
             yield POST % (b"/readings", authorization, len(body), body)
 
 
-def receive_success(connection: socket.socket) -> None:
+def receive_success(connection: socket.socket) -> bytes:
+    """Returns the body of the answer."""
     answer = b""
     while part := connection.recv(ANSWER_MAX_BYTES):
         answer += part
@@ -165,17 +166,17 @@ def receive_success(connection: socket.socket) -> None:
             break
     if not part or not answer.startswith(b"HTTP/1.1 200"):
         raise SystemExit(f"a request failed: {answer.decode() or 'the connection was closed'}")
+    return body
 
 
-def drive(service: Headcount, workload: Workload, seconds: int) -> Acknowledged:
-    """Uses bare sockets, because an HTTP library would take the server's CPU."""
-    acknowledged = Acknowledged()
+def exchange(service: Headcount, shares: list[Iterator[bytes]]) -> None:
+    """Sends each share of requests over its own bare socket, because an HTTP library would take the server's CPU."""
     with contextlib.ExitStack() as stack, select.epoll() as poll:
         active = {}
-        for _ in range(workload.connections):
+        for share in shares:
             connection = stack.enter_context(socket.create_connection(("127.0.0.1", service.port)))
             poll.register(connection, select.EPOLLIN)
-            active[connection.fileno()] = connection, requests(service, workload, seconds, acknowledged)
+            active[connection.fileno()] = connection, share
         for connection, pending in active.values():
             connection.sendall(next(pending))
         while active:
@@ -189,6 +190,11 @@ def drive(service: Headcount, workload: Workload, seconds: int) -> Acknowledged:
                 else:
                     poll.unregister(descriptor)
                     del active[descriptor]
+
+
+def drive(service: Headcount, workload: Workload, seconds: int) -> Acknowledged:
+    acknowledged = Acknowledged()
+    exchange(service, [requests(service, workload, seconds, acknowledged) for _ in range(workload.connections)])
     return acknowledged
 
 
