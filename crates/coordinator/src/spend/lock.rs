@@ -79,12 +79,12 @@ pub(super) struct Cluster {
     barriers: Rounds<Result<(), ReadError>>,
     /// The tenure whose latest barriers have all failed, and when the first of them began.
     failing: Mutex<Option<(u64, Instant)>>,
-    /// The turns that have passed their barrier, and may be appending.
+    /// The turns that have passed their barrier, and whose append has not ended.
     running_turns: watch::Sender<usize>,
     last_barrier_at: Mutex<Instant>,
 }
 
-/// The tenure in which a turn began.
+/// The tenure in which a turn began. The turn counts as running until this is dropped.
 pub(super) struct Tenure<'c> {
     cluster: &'c Cluster,
     number: u64,
@@ -118,6 +118,11 @@ impl Cluster {
             cluster: self,
             number,
         })
+    }
+
+    /// Whether `tenure` lasted until after this call began.
+    async fn is_confirmed(&self, tenure: u64) -> bool {
+        self.lock.confirm().await == Some(tenure)
     }
 
     /// Waits briefly for the running turns, so that more turns share the next barrier, batch and
@@ -177,12 +182,16 @@ impl Tenure<'_> {
     /// Whether the tenure lasted until a moment ago. Only the confirmation after the append
     /// protects a 200, so a turn saves the broker's commit before the append when it can.
     pub(super) async fn is_recent(&self) -> bool {
-        self.cluster.lock.recent_tenure() == Some(self.number) || self.is_confirmed().await
+        let Self { cluster, number } = *self;
+        cluster.lock.recent_tenure() == Some(number) || cluster.is_confirmed(number).await
     }
 
-    /// Whether the tenure lasted until after this call began.
-    pub(super) async fn is_confirmed(&self) -> bool {
-        self.cluster.lock.confirm().await == Some(self.number)
+    /// Whether the tenure outlasted the turn's append, which must have ended. The next barrier may
+    /// begin during this confirmation.
+    pub(super) async fn outlasted_append(self) -> bool {
+        let Self { cluster, number } = self;
+        drop(self);
+        cluster.is_confirmed(number).await
     }
 }
 

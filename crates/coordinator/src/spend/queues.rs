@@ -261,9 +261,9 @@ impl<B: Backend> Spends<B> {
             self.has_log_ended.store(true, Ordering::Release);
         }
         let token = written.map_err(SpendError::Write)?.token;
-        if let Some(tenure) = &tenure
+        if let Some(tenure) = tenure
             && appends
-            && !tenure.is_confirmed().await
+            && !tenure.outlasted_append().await
         {
             return Err(SpendError::LockLost);
         }

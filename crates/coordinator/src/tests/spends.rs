@@ -19,6 +19,7 @@ struct LockState {
     real: Option<u64>,
     is_free: bool,
     recent: Option<u64>,
+    confirm_time: Duration,
     failure: Option<String>,
     announced: Option<Holder>,
 }
@@ -45,7 +46,14 @@ impl Lock for ScriptedLock {
     }
 
     fn confirm(&self) -> BoxFuture<'_, Option<u64>> {
-        async { self.0.lock().real }.boxed()
+        let confirm_time = self.0.lock().confirm_time;
+        async move {
+            if !confirm_time.is_zero() {
+                sleep(confirm_time).await;
+            }
+            self.0.lock().real
+        }
+        .boxed()
     }
 
     fn holder(&self) -> Option<Holder> {
@@ -199,6 +207,21 @@ async fn a_barrier_waits_only_briefly_and_only_for_running_turns() {
     });
     let looks = [1, 8, 12].map(|at| sleep(ms(at)).map(|()| barriers() - before));
     assert_eq!(tokio::join!(join_all(spends), join_all(looks)).1, [1, 1, 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_barrier_does_not_wait_for_the_confirmation_of_an_earlier_turn() {
+    let (world, node, lock) = holder().await;
+    let barriers = || world.counters[0].0.lock().barriers.len();
+    let (before, ms) = (barriers(), Duration::from_millis);
+    lock.0.lock().recent = Some(1);
+    lock.0.lock().confirm_time = SECOND;
+    let spends = [(0, "a"), (3, "b")].map(async |(at, tenant)| {
+        sleep(ms(at)).await;
+        assert!(node.decide(seat_of(tenant)).await.is_ok());
+    });
+    let look = sleep(ms(5)).map(|()| barriers() - before);
+    assert_eq!(tokio::join!(join_all(spends), look).1, 2);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,6 +1,7 @@
 //! Group commit for one partition: while one batch is made durable, the next one gathers. Clients
 //! that were just answered are often about to post again, so the batcher yields once before it
-//! closes the next batch (docs/adr/0014-a-turn-before-a-batch.md).
+//! closes the next batch. In a cluster, an idle batcher also yields after its first payload
+//! (docs/adr/0014-a-turn-before-a-batch.md).
 //!
 //! Invariant: one batch is in flight. Sequences are 1, 2, 3… without gaps: if the log rejects a
 //! batch, no counter receives it, and the next batch gets its sequence. The items of a post are in
@@ -142,8 +143,8 @@ impl Batcher {
 
 /// A group's contribution to the batch size limit: its encoded size, or more for readings that take
 /// far more memory in a store.
-fn gathered_bytes(items: &TenantItems) -> usize {
-    /// How much readings weight counts as one byte of a batch.
+pub(crate) fn gathered_bytes(items: &TenantItems) -> usize {
+    /// This many bytes of memory in a store count as one byte of a batch.
     const WEIGHT_PER_BYTE: usize = 8;
     tenant_bytes(items).max(items.readings_weight() / WEIGHT_PER_BYTE)
 }
@@ -198,9 +199,17 @@ async fn run(
 ) -> Ended {
     let mut carried = None;
     let mut posts = Vec::new();
+    let is_behind_broker = !appender.log.tells_new();
     loop {
         let mut next = match carried.take() {
             Some(first) => Some(first),
+            None if is_behind_broker && receiver.is_empty() => {
+                let first = receiver.recv().await;
+                // The turns of spends that shared a barrier become ready together. Without the
+                // yield, the first turn would get a batch of its own, and the others would wait.
+                tokio::task::yield_now().await;
+                first
+            }
             None => receiver.recv().await,
         };
         if next.is_none() {

@@ -196,6 +196,27 @@ async fn those_who_post_again_when_answered_share_the_next_batch_with_who_waits(
 }
 
 #[tokio::test]
+async fn an_idle_batcher_lets_the_ready_tasks_join_its_first_payload() {
+    let log = scripted();
+    let batcher = start(&log, usize::MAX);
+    log.confirms.add_permits(100);
+    tokio::task::yield_now().await;
+    // The first payload wakes the batcher before the second task becomes ready.
+    let (wake, woken) = oneshot::channel();
+    let second = tokio::spawn({
+        let batcher = batcher.clone();
+        async move {
+            woken.await.expect("woken");
+            batcher.submit(items(2)).await
+        }
+    });
+    tokio::task::yield_now().await;
+    let (first, _) = tokio::join!(biased; batcher.submit(items(1)), async { wake.send(()) });
+    assert_eq!(first, durable(1));
+    assert_eq!(second.await.expect("joins"), durable(1));
+}
+
+#[tokio::test]
 async fn a_batch_is_capped_but_a_post_is_never_split() {
     let log = scripted();
     let batcher = start(&log, 1);
