@@ -10,6 +10,7 @@
 )]
 
 mod membership;
+mod pacing;
 mod partitions;
 mod read;
 mod repair;

@@ -75,6 +75,8 @@ metrics! {
         "Posts admitted but not durable yet";
     POSTS_WAITING_BYTES: Gauge "headcount_posts_waiting_bytes" [],
         "Bytes of the posts admitted but not durable yet";
+    PACING_SECONDS: Histogram "headcount_pacing_wait_seconds" [],
+        "Seconds that a post waited for a cluster's counters to apply earlier posts, if it waited";
     SPENDS: Counter "headcount_spends_total" ["outcome"],
         "Valid spends by outcome: admitted, repeat, refused, id_used, expired or failed";
     SPEND_SECONDS: Histogram "headcount_spend_duration_seconds" [],

@@ -162,7 +162,7 @@ impl PartitionedCoordinator {
 
     async fn write_mark(&self, tenant: &TenantName) -> Result<Receipt, WriteError> {
         let mark = TenantItems::mark(tenant, self.partitioning);
-        self.write(vec![mark].into()).await
+        self.write_at_once(vec![mark].into()).await
     }
 
     /// Completes partial erasures in an endless loop. In a cluster, a coordinator may die after
@@ -222,7 +222,7 @@ impl PartitionedCoordinator {
             let erased = locks.iter().filter(|lock| self.is_erased(lock.1.as_str()));
             let marks =
                 Vec::from_iter(erased.map(|lock| TenantItems::mark(lock.1, self.partitioning)));
-            self.write(marks.into()).await?;
+            self.write_at_once(marks.into()).await?;
         }
         Ok(())
     }

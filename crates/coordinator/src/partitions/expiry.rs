@@ -25,7 +25,7 @@ impl PartitionedCoordinator {
     pub async fn expire(&self, horizon: Horizon) -> Result<Receipt, WriteError> {
         // `Horizon::NONE` has no key that a counter could decode.
         let keys = (!horizon.is_none()).then(|| TenantItems::horizon(horizon, self.partitioning));
-        self.write(Vec::from_iter(keys).into()).await
+        self.write_at_once(Vec::from_iter(keys).into()).await
     }
 
     /// The greatest horizon of any partition.

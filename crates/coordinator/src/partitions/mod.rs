@@ -23,6 +23,7 @@ use futures_util::future::{join_all, select_all};
 use tokio::sync::Semaphore;
 
 use crate::membership::erased::KnownErased;
+use crate::pacing::Pacer;
 use crate::{Coordinator, CounterInfo, Fatal, LogState};
 use headcount_model::{Partition, Partitioning};
 use headcount_runtime::supervisor::UnaskedEnd;
@@ -40,6 +41,8 @@ pub struct PartitionedCoordinator {
     /// Coalesces concurrent count reads into shared queries.
     rounds: Arc<Rounds>,
     erased: Arc<KnownErased>,
+    /// `None` on a single node.
+    pacer: Option<Pacer>,
 }
 
 /// A semaphore with as many permits as one partition's limit of waiting posts.
@@ -70,13 +73,7 @@ fn share_erased(parts: &[Coordinator]) -> Arc<KnownErased> {
 impl From<Coordinator> for PartitionedCoordinator {
     /// The coordinator of a cluster with one partition.
     fn from(only: Coordinator) -> Self {
-        Self {
-            partitioning: Partitioning::SINGLE,
-            permits: permits(&only),
-            erased: share_erased(std::slice::from_ref(&only)),
-            parts: [only].into(),
-            rounds: Arc::new(Rounds::new()),
-        }
+        Self::of(Partitioning::SINGLE, [only].into())
     }
 }
 
@@ -87,13 +84,29 @@ impl PartitionedCoordinator {
     #[must_use]
     pub fn new(parts: Vec<Coordinator>) -> Option<Self> {
         let partitioning = Partitioning::new(u16::try_from(parts.len()).ok()?)?;
-        Some(Self {
+        Some(Self::of(partitioning, parts.into()))
+    }
+
+    /// `parts` has a coordinator for each partition.
+    fn of(partitioning: Partitioning, parts: Arc<[Coordinator]>) -> Self {
+        Self {
             partitioning,
-            permits: permits(parts.first()?),
+            permits: permits(&parts[0]),
             erased: share_erased(&parts),
-            parts: parts.into(),
+            pacer: Pacer::of(&parts),
+            parts,
             rounds: Arc::new(Rounds::new()),
-        })
+        }
+    }
+
+    /// Paces each post as if it were `factor` times as large. The simulator's posts are tiny.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_inflated_posts(mut self, factor: u16) -> Self {
+        if let Some(pacer) = &mut self.pacer {
+            pacer.inflation = factor.into();
+        }
+        self
     }
 
     /// How the items of the cluster are partitioned. A token names only these partitions.

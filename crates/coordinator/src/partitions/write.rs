@@ -9,35 +9,55 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::PartitionedCoordinator;
+use crate::pacing::{Paced, Pacer};
+use crate::write::admission::Ticket;
 use crate::{Receipt, WriteError};
 use headcount_log::wire::{VERSION_EXTENDED, version_to_agree};
 use headcount_model::{Epoch, GroupedItems, Misses, Partition, Token, TokenEntries};
 use headcount_telemetry as telemetry;
 
+/// A post's items in one partition.
+struct AdmittedShare {
+    partition: Partition,
+    items: GroupedItems,
+    ticket: Ticket,
+}
+
 impl PartitionedCoordinator {
     /// Makes items durable; from then on each of them is counted, once. Returns `Ok` only if all of
-    /// them are durable.
+    /// them are durable. In a cluster, a post of several items waits while the counters have a
+    /// backlog.
     ///
     /// # Errors
     /// [`WriteError`] distinguishes a rejection, after which none of the items is counted, from an
     /// unknown outcome.
     pub fn write(&self, items: GroupedItems) -> impl Future<Output = Result<Receipt, WriteError>> {
-        let options = &self.part(Partition(0)).inner.writer.options;
-        self.write_within(items, options.accept_timeout)
+        self.write_within(items, self.accept_timeout(), self.pacer.as_ref())
     }
 
-    /// Like [`Self::write`], but returns only when every partition's append has ended.
+    /// Like [`Self::write`], without pacing.
+    pub(super) async fn write_at_once(&self, items: GroupedItems) -> Result<Receipt, WriteError> {
+        self.write_within(items, self.accept_timeout(), None).await
+    }
+
+    fn accept_timeout(&self) -> Duration {
+        self.part(Partition(0)).inner.writer.options.accept_timeout
+    }
+
+    /// Like [`Self::write`], but is not paced, and returns only when every partition's append has
+    /// ended.
     ///
     /// # Errors
     /// Any [`WriteError`] but `TimedOut`.
     pub async fn write_without_timeout(&self, items: GroupedItems) -> Result<Receipt, WriteError> {
-        self.write_within(items, Duration::MAX).await
+        self.write_within(items, Duration::MAX, None).await
     }
 
     async fn write_within(
         &self,
         mut items: GroupedItems,
         timeout: Duration,
+        pacer: Option<&Pacer>,
     ) -> Result<Receipt, WriteError> {
         if let Some(version) = version_to_agree(&items) {
             // Check the older format first, so that ids are not dropped merely because no agreement
@@ -51,27 +71,67 @@ impl PartitionedCoordinator {
                 checked.transpose().inspect_err(count_rejected)?;
             }
         }
+        if let Some(paced) = pacer.and_then(|pacer| pacer.paced(&items)) {
+            // Boxed, because it would enlarge the future of every post.
+            return Box::pin(self.write_paced(items, paced, timeout)).await;
+        }
         if !self.is_partitioned() || items.is_empty() {
             let writer = &self.part(Partition(0)).inner.writer;
             return writer.write(items, timeout).await;
         }
+        let admitted = self.admit(items).inspect_err(count_rejected)?;
+        self.append(admitted, timeout).await
+    }
+
+    async fn write_paced(
+        &self,
+        items: GroupedItems,
+        paced: Paced<'_>,
+        timeout: Duration,
+    ) -> Result<Receipt, WriteError> {
+        let admitted = self.admit(items).inspect_err(count_rejected)?;
+        // Waiting posts must not use up the limits, or other posts and spends would be rejected.
+        let posts_max = self.parts[0]
+            .inner
+            .writer
+            .options
+            .admission
+            .waiting_posts_max;
+        let may_hold = self.permits.available_permits() >= posts_max / 2
+            && admitted.iter().all(|share| share.ticket.leaves_half());
+        let append = |timeout| self.append(admitted, timeout);
+        paced.append(may_hold, timeout, append).await
+    }
+
+    /// Admits a post in all partitions, or in none. Otherwise, each time a client retried a partly
+    /// rejected post, the other partitions would append their items again.
+    fn admit(&self, items: GroupedItems) -> Result<Vec<AdmittedShare>, WriteError> {
         let permit = Arc::clone(&self.permits).try_acquire_owned();
-        let permit = permit.map_err(|_| WriteError::Overloaded);
-        let permit = Arc::new(permit.inspect_err(count_rejected)?);
-        let parts = items.split(self.partitioning);
-        // Admit in all partitions before appending to any. Otherwise, each time a client retried a
-        // partly rejected post, the other partitions would append their items again.
-        let admitted = parts.iter().map(|(of, items)| {
-            let ticket = self.part(*of).inner.writer.admit(items)?;
-            Ok(ticket.with_permit(&permit))
+        let permit = Arc::new(permit.map_err(|_| WriteError::Overloaded)?);
+        let shares = match self.partitioning.only() {
+            Some(only) => vec![(only, items)],
+            None => items.split(self.partitioning),
+        };
+        let admitted = shares.into_iter().map(|(partition, items)| {
+            let ticket = self.part(partition).inner.writer.admit(&items)?;
+            Ok(AdmittedShare {
+                partition,
+                items,
+                ticket: ticket.with_permit(&permit),
+            })
         });
-        let tickets: Result<Vec<_>, _> = admitted.collect();
-        let tickets = tickets.inspect_err(count_rejected)?;
-        let written = parts.into_iter().zip(tickets);
-        let written = written.map(async |((partition, items), ticket)| {
-            let writer = &self.part(partition).inner.writer;
-            let written = writer.write_admitted(items, Ok(ticket), timeout);
-            (partition, written.await)
+        admitted.collect()
+    }
+
+    async fn append(
+        &self,
+        admitted: Vec<AdmittedShare>,
+        timeout: Duration,
+    ) -> Result<Receipt, WriteError> {
+        let written = admitted.into_iter().map(async |share| {
+            let writer = &self.part(share.partition).inner.writer;
+            let written = writer.write_admitted(share.items, Ok(share.ticket), timeout);
+            (share.partition, written.await)
         });
         let epoch = self.part(Partition(0)).inner.writer.epoch;
         let receipt = combined(epoch, join_all(written).await);

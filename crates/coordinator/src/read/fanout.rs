@@ -63,7 +63,7 @@ async fn from_log<T>(
 impl Reader {
     /// Queries a counter. If there is a floor, the answer must also cover the floor and have no
     /// holes, because a missing batch that has a successor was acknowledged.
-    pub(super) async fn ask<Q: ReplicaQuery>(
+    pub(crate) async fn ask<Q: ReplicaQuery>(
         &self,
         member: &Member,
         query: &Q,

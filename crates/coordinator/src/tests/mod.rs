@@ -8,6 +8,7 @@ mod expiry;
 mod floor;
 mod holes;
 mod listings;
+mod pacing;
 mod partitions;
 mod reads;
 mod repair;

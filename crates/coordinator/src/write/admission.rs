@@ -133,6 +133,13 @@ impl Ticket {
         })
     }
 
+    /// Whether at least half of each limit is still free.
+    pub(crate) fn leaves_half(&self) -> bool {
+        let admission = self.admission.lock();
+        admission.bytes <= admission.limits.waiting_bytes_max / 2
+            && admission.posts <= admission.limits.waiting_posts_max / 2
+    }
+
     /// Attaches the post's cross-partition permit, which is held until the ticket is dropped.
     pub(crate) fn with_permit(mut self, permit: &Arc<OwnedSemaphorePermit>) -> Self {
         self.permit = Some(Arc::clone(permit));
