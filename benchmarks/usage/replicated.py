@@ -1,4 +1,4 @@
-"""The servers of `spends.py --replicated`: the nodes of a Headcount cluster, and a standby of PostgreSQL.
+"""The servers of `busy.py` and `spends.py --replicated`: the nodes of a cluster, and a standby of PostgreSQL.
 
 Invariant: every process ends with its context, senders before receivers.
 """

@@ -51,11 +51,12 @@ const CHART: &str = "docs/performance/billing.svg";
 const PRINTED: [&str; 2] = ["speed", "size"];
 
 /// The fields of a result that can have its main rate, which a run prints as its progress.
-const RATES: [&str; 4] = [
+const RATES: [&str; 5] = [
     "/items_per_s",
     "/requests_per_s",
     "/largest/spends_per_s",
     "/settled/spends_per_s",
+    "/backfill/items_per_s",
 ];
 
 /// What `cargo xtask bench` is asked for.

@@ -73,7 +73,7 @@ fn grouped(value: f64) -> String {
 }
 
 /// Each column's heading and its candidate fields. A cell shows the first field that a result has.
-const COLUMNS: [(&str, &[&str]); 100] = [
+const COLUMNS: [(&str, &[&str]); 118] = [
     ("items/s", &["items_per_s"]),
     ("first tenth", &["part_items_per_s/0"]),
     ("last tenth", &["part_items_per_s/9"]),
@@ -150,6 +150,24 @@ const COLUMNS: [(&str, &[&str]); 100] = [
     ("settled spends/s", &["settled/spends_per_s"]),
     ("their p99 µs", &["settled/p99_us"]),
     ("their max µs", &["settled/max_us"]),
+    ("counts/s, idle", &["idle_counts/requests_per_s"]),
+    ("beside posts", &["busy_counts/requests_per_s"]),
+    ("those posts/s", &["busy_counts/posts_per_s"]),
+    ("p50 µs of a count after its post", &["own_counts/p50_us"]),
+    ("p99 µs of spends, idle", &["idle/p99_us"]),
+    ("failed", &["idle/failed_count"]),
+    ("p99 µs during a closing", &["closing/p99_us"]),
+    ("failed", &["closing/failed_count"]),
+    ("that closing, s", &["closing/job_seconds"]),
+    ("backfilled readings/s", &["backfill/items_per_s"]),
+    ("p99 µs of spends meanwhile", &["backfill/p99_us"]),
+    ("failed", &["backfill/failed_count"]),
+    ("readings/s in small posts", &["small_posts/items_per_s"]),
+    ("p99 µs of spends meanwhile", &["small_posts/p99_us"]),
+    ("failed", &["small_posts/failed_count"]),
+    ("single readings/s", &["single_posts/items_per_s"]),
+    ("p99 µs of spends meanwhile", &["single_posts/p99_us"]),
+    ("failed", &["single_posts/failed_count"]),
     ("exported/s", &["exported_per_s"]),
     ("disk B for each reading", &["disk_bytes_per_reading"]),
     ("again, µs", &["again_us"]),

@@ -54,7 +54,7 @@ fn machine(results: &Results) -> String {
     let facts = list_facts(results.machine.iter());
     let mut text = format!("The figures are for: {facts}.\n");
     if !results.updates.is_empty() {
-        text += "[The report](../reports/RESULTS.md) names the tables that a later run replaced.\n";
+        text += "[The report](../reports/RESULTS.md) names the tables that a later run measured.\n";
     }
     text
 }
@@ -87,7 +87,13 @@ pub fn markdown(table: &Table, results: &Results) -> String {
 
 fn cell(of: &str, found: Summary, spread: bool) -> String {
     let (scale, unit) = unit(of, found.median);
-    let number = |value: f64| digits(value / scale);
+    let number = |value: f64| {
+        if of.ends_with("_count") {
+            format!("{value:.0}")
+        } else {
+            digits(value / scale)
+        }
+    };
     let with_unit = |value| format!("{}{unit}", number(value));
     if spread {
         found.written(with_unit, number)
@@ -278,6 +284,13 @@ mod tests {
         let (median, min) = (610.0, 609.9);
         let shown = |max| cell("w/a items_per_s", Summary { median, min, max }, true);
         assert_eq!([610.2, 701.0].map(shown), ["610/s", "610/s (610–701)"]);
+    }
+
+    #[test]
+    fn a_count_has_no_decimals() {
+        let (median, min) = (0.0, 0.0);
+        let shown = |max| cell("w/a failed_count", Summary { median, min, max }, true);
+        assert_eq!([0.0, 3.0].map(shown), ["0", "0 (0–3)"]);
     }
 
     #[test]
