@@ -55,6 +55,10 @@ const methods = {
       return { status, code, message, time, may_count: mayCount };
     }
   },
+  reserve: (tenant, { estimate, used, limits, dimensions, deadline }) =>
+    client
+      .reserve(tenant, estimate, { limits, dimensions, deadlineMs: deadline * 1000 }, (call) => call.set(used))
+      .then(() => "served", (error) => error.name),
   void_readings: (tenant, ids) => client.voidReadings(tenant, ids),
   lookup_reading: (tenant, id) => client.lookupReading(tenant, id),
   readings: (tenant, given) => all(client.readings(tenant, { ...given, pageSize: 2 })),

@@ -7,6 +7,7 @@ import inspect
 import json
 import sys
 from collections.abc import AsyncIterator, Iterator
+from contextlib import AsyncExitStack
 from datetime import datetime, timedelta, timezone
 from decimal import Decimal
 from typing import Any
@@ -41,6 +42,20 @@ async def spend(client: Any, given: dict[str, Any], deadline: float | None = Non
         return {**vars(error), "message": str(error)}
     except (TypeError, ValueError) as error:
         return {"invalid": str(error)}
+
+
+async def reserve(client: Any, tenant: str, given: dict[str, Any]) -> str:
+    limits = [headcount.Limit(**keywords(it)) for it in given["limits"]]
+    options = {name: given.get(name) for name in ("dimensions", "deadline")}
+    block = client.reserve(tenant, given["estimate"], limits=limits, **options)
+    try:
+        async with AsyncExitStack() as stack:
+            is_async = isinstance(client, headcount.AsyncClient)
+            call = await stack.enter_async_context(block) if is_async else stack.enter_context(block)
+            call.set(given["used"])
+    except (headcount.LimitExceeded, headcount.SpendError) as error:
+        return type(error).__name__
+    return "served"
 
 
 async def why(client: Any, method: str, *args: Any) -> str | None:
@@ -89,6 +104,7 @@ async def run(client, method, args):
         "usage_by_tenant": lambda prefix, start: client.usage_by_tenant(start, prefix=prefix, page_size=2),
         "add_reading": lambda given: add_reading(client, given),
         "spend": lambda *given: spend(client, *given),
+        "reserve": lambda *given: reserve(client, *given),
         "readings": lambda tenant, given: client.readings(tenant, **meter(given)),
         "meter": lambda tenant, given: client.meter(tenant, **meter(given)),
         "meter_by_tenant": lambda prefix, given: client.meter_by_tenant(prefix=prefix, **meter(given)),

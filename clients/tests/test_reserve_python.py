@@ -140,7 +140,7 @@ def test_spends_without_a_decision(user: User, proxy: Proxy) -> None:
         assert (user.serve(tenant, fail_open=fail_open), user.billed(tenant)) == (outcome, bill)
     user.serve("refused")
     proxy.faults = [passing, passing, UNAVAILABLE]
-    assert user.serve("refused", fail_open=True) == "LimitExceeded"
+    assert user.serve("refused", fail_open=True) == "SpendError"
     assert CANCELLED in user.billed("refused")
 
     user.open(keep_trying=True, retry_for=3600)

@@ -237,6 +237,7 @@ export class Client {
     await this.#sender.drain();
     const { erased, token } = await this.#change("DELETE", target, "erased");
     if (!erased || !token) throw new RequestError("the response is not from Headcount", { status: 200, foreign: true });
+    this.#transport.settlements.discard(text(tenant));
     if (this.#sender.keeps) await this.#sender.discard(text(tenant));
   }
 
@@ -250,6 +251,7 @@ export class Client {
     await this.#sender.drain();
     const isClear = await this.#discardIfErased(text(tenant));
     const { reopened = false } = await this.#change("POST", target, "reopened", PURGE_TIMEOUT_MS);
+    if (reopened) this.#transport.settlements.discard(text(tenant));
     if (reopened && !isClear) await this.#sender.discard(text(tenant));
     return reopened;
   }

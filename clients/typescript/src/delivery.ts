@@ -2,6 +2,7 @@
 //
 // Invariant: an item that was not acknowledged is in the result, once.
 
+import type { Deadline } from "./deadline.js";
 import { RequestError, type Failure } from "./errors.js";
 import { isReading } from "./readings.js";
 import type { Written } from "./session.js";
@@ -33,6 +34,8 @@ interface Mode {
   /** The caller retries, so the first error that is no verdict on items ends the delivery. */
   once?: boolean;
   sieve?: Sieve;
+  /** That of a refused call, which waits for these items. */
+  deadline?: Deadline;
 }
 
 /** Finds the items for which a proxy refuses a post, as a firewall does with `<script>`. */
@@ -127,13 +130,13 @@ function quote(text: string): string {
 }
 
 /** Returns the invalid items. The others are durable. */
-async function post(transport: Transport, batch: Item[], { voidAt, once }: Mode): Promise<Failure[]> {
+async function post(transport: Transport, batch: Item[], { voidAt, once, deadline }: Mode): Promise<Failure[]> {
   const body = batch.map(line).join("\n");
   if (body.length > BODY_CHARS_MAX) throw new RequestError("the body is too large", { status: 413 });
   const [first] = batch;
   const path = voidAt ?? (first?.time === undefined ? "/items" : isReading(first) ? "/readings" : "/events");
   const held = transport.session.held();
-  const extras = { body, held, once, hasHalves: batch.length > 1 };
+  const extras = { body, held, once, deadline, isUrgent: deadline !== undefined, hasHalves: batch.length > 1 };
   const receipt: Receipt = await transport.request("POST", `${path}?partial=true`, "accepted", extras);
   transport.session.record(held, receipt);
   const { accepted, conflicting, errors = [], warnings = [] } = receipt;
@@ -153,5 +156,6 @@ async function post(transport: Transport, batch: Item[], { voidAt, once }: Mode)
     const message = "the response does not account for every item; check the URL";
     throw new RequestError(message, { status: 200, foreign: true });
   }
+  transport.settlements.acknowledge(batch);
   return invalid;
 }

@@ -11,7 +11,7 @@ import type { Amount, DailyOptions, Limit, MonthlyOptions } from "./types.js";
 const DAILY_FIELDS = ["tz", "measure", "of", "where"];
 const LIMIT_FIELDS = ["meter", "max", "from", "to", ...DAILY_FIELDS];
 /** A Unix time, or a time with an offset. `Date.parse` would read other times in this machine's zone. */
-const INSTANT = /^\d[\d.e+]*$|:[\d.]+(?:Z|[+-]\d\d:?\d\d)$/i;
+export const INSTANT = /^\d[\d.e+]*$|:[\d.]+(?:Z|[+-]\d\d:?\d\d)$/i;
 
 type Rule = { kind: "monthly"; day: number } | { kind: "daily" } | { kind: "balance" };
 
@@ -19,8 +19,16 @@ interface RuledLimit extends Limit {
   periodRule?: Rule;
 }
 
+/** A limit as it is sent. */
+export interface EncodedLimit extends Pick<Limit, "meter" | "tz" | "measure" | "of"> {
+  max: string;
+  from?: string;
+  to?: string;
+  where: string[];
+}
+
 /** Returns a limit as it is sent, given the service's horizon. */
-export type LimitEncoder = (horizon: string | undefined) => object;
+export type LimitEncoder = (horizon: string | undefined) => EncodedLimit;
 
 /** A limit on the month that contains the spend's time. To cap prepaid credits, use a second meter: see `balance`. */
 export function monthly(meter: string, max: Amount, options: MonthlyOptions = {}): Limit {
@@ -69,5 +77,5 @@ export function encoderOf(given: RuledLimit, time: string): LimitEncoder {
     throw new RangeError(`a ${rule.kind} limit needs the time as a Date, or like 2025-05-14T09:00:00Z`);
   }
   const period = rule.kind === "daily" ? dayOf(timeMs, tz ?? "UTC") : monthOf(timeMs, tz ?? "UTC", rule.day);
-  return () => ({ ...limit, ...period, tz: undefined });
+  return () => ({ ...limit, from: period.from.toISOString(), to: period.to.toISOString(), tz: undefined });
 }

@@ -3,10 +3,12 @@
 // Invariant: once a spend may count, every way out queues exactly one settlement. A certain refusal queues none.
 
 import { Deadline } from "./deadline.js";
+import { deliver, failuresOf } from "./delivery.js";
 import { DeadlineError, HeadcountError, LimitExceeded, RequestError, SpendError } from "./errors.js";
 import { log, Throttle } from "./log.js";
 import { amountsOf, checkFields, DIMENSIONS_MAX } from "./readings.js";
 import { Sender } from "./sender.js";
+import { couldFit, type Settlement } from "./settlements.js";
 import { Spend } from "./spends.js";
 import { Tally } from "./tally.js";
 import { isClientError, type Transport } from "./transport.js";
@@ -25,6 +27,8 @@ type Values = NewReading["values"];
 interface Entry {
   /** The estimate, without the mark. */
   readonly reading: Reading;
+  /** The estimate as it is spent. */
+  readonly marked: Reading;
   readonly spend: Spend;
   readonly tally: Tally;
   /** While the spend is `sending`, further attempts may leave. */
@@ -88,23 +92,23 @@ export class Reservations {
     }
     const marked = { ...reading, dimensions: { ...reading.dimensions, [MARK]: "true" } };
     const spend = new Spend(this.transport, marked, options.limits);
-    return { reading, spend, tally: new Tally(reading.values), phase: "idle" };
+    return { reading, marked, spend, tally: new Tally(reading.values), phase: "idle" };
   }
 
   /** Resolves if the request may be served. */
   async #admit(entry: Entry, deadline: Deadline, failOpen: boolean): Promise<void> {
-    const missedSettlements = this.sender.watchSettlements();
+    const { settlements } = this.transport;
+    const { tenant } = entry.reading;
     let refusal: LimitExceeded | undefined;
     try {
-      refusal = await ask(entry, deadline);
-      if (refusal && this.#open.has(entry) && missedSettlements()) {
-        await this.sender.drain(deadline);
-        if (this.#open.has(entry)) refusal = await ask(entry, deadline);
+      const { result, delivered } = await settlements.watch(tenant, () => ask(entry, deadline));
+      refusal = result;
+      if (refusal && this.#open.has(entry)) {
+        const missed = delivered.concat(settlements.pending(tenant));
+        if (missed.length > 0) refusal = await this.#askAgain(entry, deadline, refusal, missed);
       }
     } catch (error) {
       if (!(error instanceof SpendError || error instanceof DeadlineError)) throw error;
-      // Without a second decision, the refusal stands.
-      if (refusal) throw refusal;
       if (failOpen && entry.spend.doubt.rejections === 0 && !stemsFromClientError(error)) {
         this.#outageLog.warn(`serving without a check of limits, because of failOpen: ${causeOf(error).message}`);
         return;
@@ -113,6 +117,39 @@ export class Reservations {
       throw new SpendError(causeOf(error), entry.reading.time, false);
     }
     if (refusal) throw refusal;
+  }
+
+  /** Without a second decision, the refusal stands unless the settlements that it has missed may explain it. */
+  async #askAgain(
+    entry: Entry,
+    deadline: Deadline,
+    refusal: LimitExceeded,
+    missed: Settlement[],
+  ): Promise<LimitExceeded | undefined> {
+    try {
+      await this.#post(entry, deadline, missed);
+      return this.#open.has(entry) ? await ask(entry, deadline) : refusal;
+    } catch (error) {
+      const mayFit = entry.spend.limits.every((limit, at) => {
+        const state = refusal.limits[at];
+        return !state || couldFit(entry.marked, limit, state, missed);
+      });
+      if (mayFit || !(error instanceof SpendError)) throw error;
+      return refusal;
+    }
+  }
+
+  /** Posts settlements past the sender, which may be held up by a silent URL or by a backlog. */
+  async #post(entry: Entry, deadline: Deadline, missed: Settlement[]): Promise<void> {
+    const { settlements } = this.transport;
+    const pending = missed.filter((it) => settlements.has(it));
+    const items = pending.map(({ used }) => used);
+    const result = await deliver(this.transport, items, this.sender.batchSize, { deadline });
+    // The sender posts these too, and reports the invalid ones.
+    const failure = pending.some((it) => settlements.has(it)) ? failuresOf(result).at(-1) : undefined;
+    if (!failure) return;
+    const message = `the estimate may fit once this client's settlements are delivered: ${failure.error.message}`;
+    throw new SpendError(new RequestError(message, { cause: failure.error }), entry.reading.time, false);
   }
 
   #handle(entry: Entry): Reservation {
@@ -133,15 +170,15 @@ export class Reservations {
   }
 
   #settle(entry: Entry): void {
-    const { reading, spend, tally, phase } = entry;
+    const { reading, marked, spend, tally, phase } = entry;
     if (!this.#open.delete(entry)) return;
     if (this.#open.size === 0) this.#removeExitHook?.();
     if (phase === "idle" && spend.doubt.requests === 0) return;
     const { values } = tally;
     // With dimensions, a cancelled call would bill an active user.
     const dimensions = tally.isZero ? {} : reading.dimensions;
-    const settlement: Reading = { ...reading, values, dimensions, revision: SETTLEMENT_REVISION };
-    this.sender.queueSettlement(settlement);
+    const used: Reading = { ...reading, values, dimensions, revision: SETTLEMENT_REVISION };
+    this.sender.queueSettlement({ estimate: marked, used });
   }
 }
 

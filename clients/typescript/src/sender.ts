@@ -6,6 +6,7 @@
 import { Deadline, TIMER_MAX_MS } from "./deadline.js";
 import { DeliveryError, KeptError, RequestError, type Failure, type HeadcountError } from "./errors.js";
 import { log, Throttle } from "./log.js";
+import type { Settlement } from "./settlements.js";
 import { backoffMs, type Transport } from "./transport.js";
 import type { ClientOptions, Item } from "./types.js";
 import { Heartbeat, IS_WORKER, relay, startTimer } from "./workers.js";
@@ -63,9 +64,6 @@ export abstract class Sender {
   #cancelTimer: (() => void) | undefined;
   #running: Heartbeat | undefined;
   #roundsBegun = 0;
-  /** The round that takes the latest settlement, and the latest round that left nothing to retry. */
-  #settlementRound = 0;
-  #completeRound = 0;
   #drains: Drain[] = [];
   #flushes = 0;
   #lastReport: DeliveryError | undefined;
@@ -94,17 +92,12 @@ export abstract class Sender {
   protected abstract atRisk(): number;
 
   /** Takes a settlement without waiting or throwing, even if the client is full. */
-  queueSettlement(item: Item): void {
-    this.#settlementRound = this.#roundsBegun + 1;
+  queueSettlement(settlement: Settlement): void {
+    const item = settlement.used;
+    this.transport.settlements.add(settlement);
     if (this.storeSettlement(item)) return;
     const error = new RequestError("not sent, because too many settlements are undelivered");
     this.giveUp([{ item, error }], this.maxPending);
-  }
-
-  /** Returns a check of whether any settlement has been pending between now and the time of the check. */
-  watchSettlements(): () => boolean {
-    const completeRound = this.#completeRound;
-    return () => this.#settlementRound > completeRound;
   }
 
   /** Lets `hook` add items when the process ends. Returns a function that removes the hook. */
@@ -212,8 +205,6 @@ export abstract class Sender {
     heartbeat.stop();
     if (this.#running !== heartbeat) return;
     const { error, note, due = Infinity } = outcome;
-    // A round that nobody awaits skips the files that another client of the spool has claimed.
-    if (!error && (isAwaited || due === Infinity)) this.#completeRound = round;
     if (note) this.#keptLog.warn(note);
     const retryAt = Math.max(performance.now() + backoffMs(this.#errorsInARow), this.transport.readyAt());
     this.#pausedUntil = error ? retryAt : 0;

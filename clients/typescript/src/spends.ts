@@ -4,7 +4,7 @@
 
 import type { Deadline } from "./deadline.js";
 import { DeadlineError, ExpiredError, RequestError, SpendError } from "./errors.js";
-import { encoderOf, type LimitEncoder } from "./limits.js";
+import { encoderOf, type EncodedLimit, type LimitEncoder } from "./limits.js";
 import type { Written } from "./session.js";
 import { LIMIT_EXCEEDED, type Doubt, type Transport } from "./transport.js";
 import type { Limit, LimitState, Reading, SpendResult } from "./types.js";
@@ -35,6 +35,10 @@ export class Spend {
     this.#limits = limits.map((limit: Limit) => encoderOf(limit, reading.time));
   }
 
+  get limits(): EncodedLimit[] {
+    return this.#limits.map((encode) => encode(this.#horizon));
+  }
+
   async send(deadline: Deadline): Promise<SpendResult> {
     for (let resends = 0; ; resends++) {
       const body = this.#body();
@@ -57,7 +61,7 @@ export class Spend {
   }
 
   #body(): string {
-    return JSON.stringify({ ...this.#reading, limits: this.#limits.map((encode) => encode(this.#horizon)) });
+    return JSON.stringify({ ...this.#reading, limits: this.limits });
   }
 
   async #post(body: string, deadline: Deadline): Promise<SpendResult> {

@@ -8,6 +8,7 @@ import { deliver, failuresOf, Sieve, type Result } from "./delivery.js";
 import type { Failure, RequestError } from "./errors.js";
 import { Throttle } from "./log.js";
 import { KEPT_LISTED_MAX, OVERFLOW_SETTLEMENTS_MAX, Sender, type Outcome } from "./sender.js";
+import type { Settlement } from "./settlements.js";
 import { CLAIM_MS, REFUSED, Spool, type Content, type Kind } from "./spool.js";
 import type { Transport } from "./transport.js";
 import type { ClientOptions, Item } from "./types.js";
@@ -82,9 +83,10 @@ export class SpoolSender extends Sender {
       },
     );
     let left: Outcome;
+    const settlements = this.transport.settlements.all();
     try {
       if (this.#overflow.size > 0) await this.#sendOverflow();
-      const due = await this.#send(round, isAwaited);
+      const due = await this.#send(round, settlements, isAwaited);
       const [first] = round.refused.values();
       const note =
         first &&
@@ -114,7 +116,7 @@ export class SpoolSender extends Sender {
   }
 
   /** Returns when the next round is due. */
-  async #send(round: Round, isAwaited: boolean): Promise<number> {
+  async #send(round: Round, settlements: Settlement[], isAwaited: boolean): Promise<number> {
     const spool = this.#spool;
     spool.release();
     spool.bind();
@@ -123,14 +125,20 @@ export class SpoolSender extends Sender {
     const claimMs = isAwaited || this.isExiting || this.#isRecovering ? 0 : CLAIM_MS;
     this.#isRecovering = false;
     for (const kind of REFUSED.keys()) await round.sendAdded(kind, claimMs);
-    if (isAwaited || performance.now() >= this.#refusedDue) {
+    const withRefused = isAwaited || performance.now() >= this.#refusedDue;
+    if (withRefused) {
       for (const kind of REFUSED.values()) await round.sendRefused(kind);
       this.#refusedDue = performance.now() + REFUSED_RETRY_MS;
     }
     // The client that has sealed a file may die before it has delivered it.
     const hasSealed = [...REFUSED.keys()].some((kind) => spool.sealed(kind).length > 0);
     const due = hasSealed ? performance.now() + CLAIM_MS : Infinity;
-    return spool.hasRefused() ? Math.min(due, this.#refusedDue) : due;
+    const hasRefused = spool.hasRefused();
+    if (!hasSealed && (withRefused || !hasRefused)) {
+      // Another client of the spool may have got the receipts.
+      this.transport.settlements.remove(settlements.filter(({ used }) => !round.refused.has(used.tenant)));
+    }
+    return hasRefused ? Math.min(due, this.#refusedDue) : due;
   }
 }
 

@@ -47,7 +47,7 @@ export class Tally {
 }
 
 /** Converts a checked amount to units of 10^-DECIMALS. */
-function unitsOf(amount: string): bigint {
+export function unitsOf(amount: string): bigint {
   const [, whole = "", fraction = "", exponent = "0"] = NUMBER.exec(amount) ?? [];
   const digits = whole + fraction;
   // The exponent of a zero is unbounded.

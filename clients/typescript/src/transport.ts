@@ -10,6 +10,8 @@ import { EXPIRED, ExpiredError, RequestError } from "./errors.js";
 import { Throttle } from "./log.js";
 import { explain } from "./routes.js";
 import { Session } from "./session.js";
+import { Settlements } from "./settlements.js";
+import { Abandoned, PATIENCE_MS, watchSilence, type Health, type Patience } from "./silence.js";
 import type { ClientOptions } from "./types.js";
 
 const BACKOFF_MIN_MS = 50;
@@ -35,13 +37,15 @@ interface Pause {
   error?: RequestError;
 }
 
-interface Coordinator extends Endpoint, Pause {
+interface Coordinator extends Endpoint, Pause, Health {
   readonly addresses: Addresses;
 }
 
 /** The failed attempts of one request. */
 interface Failures {
   readonly isSpend: boolean;
+  readonly once: boolean;
+  readonly retryUntil: number;
   readonly errors: Map<Coordinator, RequestError>;
   /** These pauses delay only this request. */
   readonly pauses: Map<Coordinator, Pause>;
@@ -72,6 +76,8 @@ interface Extras {
   hasHalves?: boolean;
   /** Whether each URL is asked once, and only a rate limit is waited for. */
   once?: boolean;
+  /** Whether a slow URL is left before it is known to be silent. */
+  isUrgent?: boolean;
   extraTimeMs?: number;
   deadline?: Deadline;
 }
@@ -85,6 +91,8 @@ interface Attempt {
   readonly timeoutMs: number;
   readonly deadline: Deadline;
   readonly doubt: Doubt;
+  /** Undefined if the request stays at its URL until the timeout. */
+  readonly patience: Patience | undefined;
 }
 
 type Outcome = { answer: object } | { error: RequestError; retryAfterMs: number };
@@ -94,6 +102,7 @@ class Timeout extends Error {}
 
 export class Transport {
   readonly session = new Session();
+  readonly settlements = new Settlements();
   readonly warnings = new Throttle();
   readonly conflictWarnings = new Throttle();
   /** In the order of preference. */
@@ -108,7 +117,9 @@ export class Transport {
     if (urls.length === 0) throw new TypeError(USAGE);
     if (/[^ -~]/.test(key.trim())) throw new TypeError("the API key has characters that no key has");
     if (!(timeoutMs > 0 && retryForMs >= 0)) throw new RangeError("timeoutMs must be positive, retryForMs at least 0");
-    this.coordinators = urls.map(parseEndpoint).map((it) => ({ ...it, addresses: new Addresses(it.url), readyAt: 0 }));
+    this.coordinators = urls
+      .map(parseEndpoint)
+      .map((it) => ({ ...it, addresses: new Addresses(it.url), readyAt: 0, isSilent: false, respondedAt: 0 }));
     this.#bearer = key ? `Bearer ${key.trim()}` : undefined;
     this.#timeoutMs = timeoutMs;
     this.retryForMs = retryForMs;
@@ -118,13 +129,16 @@ export class Transport {
   /** Returns the answer, which has `field`. */
   async request(method: string, path: string, field: string, extras: Extras = {}): Promise<object> {
     const { body, held = [], hasHalves = false, once = false, extraTimeMs = 0, deadline = new Deadline() } = extras;
-    const { contentType = "application/x-ndjson", doubt = { requests: 0, rejections: 0 } } = extras;
+    const { contentType = "application/x-ndjson", doubt = { requests: 0, rejections: 0 }, isUrgent = false } = extras;
     const headers: Record<string, string> = {};
     if (body) headers["Content-Type"] = contentType;
     if (held.length > 0) headers["Headcount-After"] = held.join();
     const retryUntil = performance.now() + this.retryForMs;
-    const failures: Failures = { isSpend: path === "/spend", errors: new Map(), pauses: new Map() };
-    for (let attempts = 0; ; attempts++) {
+    const failures: Failures = { isSpend: path === "/spend", once, retryUntil, errors: new Map(), pauses: new Map() };
+    // A reopening takes minutes, and a repetition would report that the name was not erased.
+    const mayAbandon = this.coordinators.length > 1 && field !== "reopened";
+    let patienceMs = PATIENCE_MS;
+    for (let attempts = 0; ; ) {
       const now = performance.now();
       const { node, pause } = this.#readyFirst(failures, now);
       const wait = Math.max(0, pause.readyAt - now);
@@ -141,11 +155,19 @@ export class Transport {
       const authorized = authorization ? { ...headers, Authorization: authorization } : headers;
       const request = { method, body, headers: authorized, ...uncached(node.url, method) };
       const timeoutMs = this.#timeoutMs + extraTimeMs;
-      const outcome = await this.#attempt(node, { path, request, field, timeoutMs, deadline, doubt });
+      const hasAlternative = () => this.#alternative(failures, node) !== undefined;
+      const patience = mayAbandon ? { ms: patienceMs, isUrgent, hasAlternative } : undefined;
+      const outcome = await this.#attempt(node, { path, request, field, timeoutMs, deadline, doubt, patience });
       if ("answer" in outcome) return outcome.answer;
+      if (outcome.error.cause instanceof Abandoned) {
+        patienceMs *= 2;
+        const other = this.#alternative(failures, node);
+        if (other) this.coordinators.unshift(...this.coordinators.splice(this.coordinators.indexOf(other), 1));
+        continue;
+      }
       const error = explain(path, outcome.error);
       if (hasHalves && error.status === 408) throw error;
-      this.#note(failures, node, error, Math.max(backoffMs(attempts), outcome.retryAfterMs));
+      this.#note(failures, node, error, Math.max(backoffMs(attempts++), outcome.retryAfterMs));
     }
   }
 
@@ -165,6 +187,16 @@ export class Transport {
       return { node, pause: own && own.readyAt > node.readyAt ? own : node };
     });
     return choices.reduce((best, it) => (Math.max(it.pause.readyAt, now) < best.pause.readyAt ? it : best));
+  }
+
+  /** A coordinator that a request could ask at once, instead of waiting for `node`. */
+  #alternative({ once, retryUntil, errors, pauses }: Failures, node: Coordinator): Coordinator | undefined {
+    const now = performance.now();
+    const mayRetry = !once && now < retryUntil;
+    return this.coordinators.find((other) => {
+      const isPaused = Math.max(other.readyAt, pauses.get(other)?.readyAt ?? 0) > now;
+      return other !== node && !other.isSilent && !isPaused && (mayRetry || !errors.has(other));
+    });
   }
 
   /** Leaves a coordinator alone after its error, or throws the error if no retry can help. */
@@ -193,13 +225,14 @@ export class Transport {
     const { deadline } = attempt;
     // After a missed deadline the next read begins elsewhere, but nobody is paused.
     const demote = () => {
+      node.isSilent = true;
       this.demote(this.coordinators.indexOf(node));
     };
     const nextRoute = () => (this.#fetch ? BY_NAME : deadline.bound(node.addresses.route(), demote));
     let route = await nextRoute();
     for (let turns = 1; ; turns++) {
       const timeout = new AbortController();
-      const outcome = await deadline.bound(this.#exchange(node.url, attempt, route.options ?? {}, timeout), () => {
+      const outcome = await deadline.bound(this.#exchange(node, attempt, route.options ?? {}, timeout), () => {
         timeout.abort();
         demote();
         node.addresses.noteFailure(route, true);
@@ -207,28 +240,34 @@ export class Transport {
       if ("answer" in outcome || outcome.error.status !== undefined) return outcome;
       const hasHung = timeout.signal.aborted || isConnectTimeout(outcome.error.cause);
       node.addresses.noteFailure(route, hasHung);
+      if (outcome.error.cause instanceof Abandoned) return outcome;
       const { address } = route;
       if (hasHung || address) route = await nextRoute();
-      if (!hasHung && route.address === address) return outcome;
-      if (turns >= Math.min(route.choices, TURNS_MAX)) return outcome;
+      const hasRival = (hasHung || route.address !== address) && turns < Math.min(route.choices, TURNS_MAX);
+      if (hasRival) continue;
+      node.isSilent = true;
+      return outcome;
     }
   }
 
-  async #exchange(url: string, attempt: Attempt, options: object, timeout: AbortController): Promise<Outcome> {
-    const { path, request, field, timeoutMs, doubt } = attempt;
+  async #exchange(node: Coordinator, attempt: Attempt, options: object, timeout: AbortController): Promise<Outcome> {
+    const { path, request, field, timeoutMs, doubt, patience } = attempt;
     // Unlike `AbortSignal.timeout`, this timer keeps the process alive and is released with its request.
     const abort = () => {
       timeout.abort(new Timeout("timed out"));
     };
     const timer = setTimeout(abort, Math.min(timeoutMs, TIMER_MAX_MS));
+    const stopWatching = patience && watchSilence(node, patience, timeout);
     doubt.requests++;
     try {
       // A redirect can turn a POST into a GET, which loses its body.
       const init: RequestInit = { ...request, ...options, redirect: "manual", signal: timeout.signal };
-      const response = await (this.#fetch ?? fetch)(url + path, init);
+      const response = await (this.#fetch ?? fetch)(node.url + path, init);
       const { status } = response;
       if (isClientError(status)) doubt.rejections++;
       const answer = parse(await response.text());
+      node.isSilent = false;
+      node.respondedAt = performance.now();
       const foreign = !String(answer?.type).startsWith(PROBLEM_PREFIX);
       if (!foreign && isClientError(status)) doubt.requests--;
       if (answer && (response.ok || answer.type === LIMIT_EXCEEDED) && field in answer) return { answer };
@@ -246,10 +285,13 @@ export class Transport {
     } catch (cause) {
       if (isRenderSignal(cause)) throw cause;
       if (isUnsent(cause)) doubt.requests--;
-      const error = new RequestError(`no response: ${String(cause)}`, { cause });
+      // Not every `fetch` rejects with the signal's reason.
+      const reason: unknown = timeout.signal.reason instanceof Abandoned ? timeout.signal.reason : cause;
+      const error = new RequestError(`no response: ${String(reason)}`, { cause: reason });
       return { error, retryAfterMs: 0 };
     } finally {
       clearTimeout(timer);
+      stopWatching?.();
     }
   }
 }

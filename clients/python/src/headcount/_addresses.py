@@ -110,12 +110,14 @@ class Backend(httpcore.SyncBackend):
         socket_options: Iterable[httpcore.SOCKET_OPTION] | None = None,
     ) -> httpcore.NetworkStream:
         attempt = current.get()
-        turns = _Turns(self._addresses.order(_resolve_by(attempt.deadline, host, port)), timeout)
-        for address, turn in turns:
-            limit = attempt.deadline.cap(turn)
-            with turns.failing_over(), attempt.connecting(address):
-                return Stream(super().connect_tcp(address, port, limit, local_address, socket_options), address)
-        raise httpcore.ConnectTimeout("timed out")
+        addresses = self._addresses.order(_resolve_by(attempt.deadline, host, port))
+        with attempt.handshaking(timeout) as total:
+            turns = _Turns(addresses, total)
+            for address, turn in turns:
+                limit = attempt.deadline.cap(turn)
+                with turns.failing_over(), attempt.connecting(address):
+                    return Stream(super().connect_tcp(address, port, limit, local_address, socket_options), address)
+            raise httpcore.ConnectTimeout("timed out")
 
 
 class AsyncBackend(httpcore.AsyncNetworkBackend):

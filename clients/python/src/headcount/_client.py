@@ -150,10 +150,11 @@ class _Base:
             self._sender.discard(tenant)
         return is_erased
 
-    def _accept_erasure(self, headers: dict[str, str], answer: Json) -> None:
+    def _accept_erasure(self, tenant: Name, headers: dict[str, str], answer: Json) -> None:
         if answer.get("erased") is not True or not answer.get("token"):
             raise RequestError("the response is not from Headcount", 200, foreign=True)
         self._transport.session.record(headers, answer)
+        self._transport.settlements.discard(text(tenant))
 
 
 def _reopened(answer: Json) -> bool:
@@ -249,7 +250,8 @@ class Client(_Base):
         path, names = self._tenant_route(tenant)
         self._sender.drain()
         headers = self._transport.session.headers()
-        self._accept_erasure(headers, self._transport.request("DELETE", path, "erased", params=names, headers=headers))
+        answer = self._transport.request("DELETE", path, "erased", params=names, headers=headers)
+        self._accept_erasure(tenant, headers, answer)
         if self._sender.keeps:
             self._sender.discard(text(tenant))
 
@@ -263,6 +265,8 @@ class Client(_Base):
         is_clear = self._discard_if_erased(text(tenant))
         timeout = httpx.Timeout(self._transport.timeout, read=self._transport.timeout + PURGE_TIMEOUT_S)
         reopened = _reopened(self._transport.request("POST", path, "reopened", params=names, timeout=timeout))
+        if reopened:
+            self._transport.settlements.discard(text(tenant))
         if reopened and not is_clear:
             self._sender.discard(text(tenant))
         return reopened
@@ -612,7 +616,7 @@ class AsyncClient(_Base):
         await self._sender.adrain()
         headers = self._transport.session.headers()
         answer = await self._transport.arequest("DELETE", path, "erased", params=names, headers=headers)
-        self._accept_erasure(headers, answer)
+        self._accept_erasure(tenant, headers, answer)
         if self._sender.keeps:
             await asyncio.to_thread(self._sender.discard, text(tenant))
 
@@ -626,6 +630,8 @@ class AsyncClient(_Base):
         is_clear = await asyncio.to_thread(self._discard_if_erased, text(tenant))
         timeout = httpx.Timeout(self._transport.timeout, read=self._transport.timeout + PURGE_TIMEOUT_S)
         reopened = _reopened(await self._transport.arequest("POST", path, "reopened", params=names, timeout=timeout))
+        if reopened:
+            self._transport.settlements.discard(text(tenant))
         if reopened and not is_clear:
             await asyncio.to_thread(self._sender.discard, text(tenant))
         return reopened

@@ -14,7 +14,7 @@ from json.encoder import encode_basestring_ascii as quote
 from typing import NamedTuple, Optional, Union, cast
 
 from ._readings import Amounts, Pairs
-from ._transport import Transport, is_astray
+from ._transport import Json, Transport, is_astray
 from ._types import Failure, Item, Reading, RequestError
 
 # The default limit of nginx.
@@ -173,18 +173,27 @@ def _object(pairs: Pairs) -> str:
 
 
 def _post(transport: Transport, batch: list[Row], void: str | None, once: bool) -> list[tuple[Row, RequestError]]:
-    """Return the invalid items. The others are durable."""
+    request = post_request(transport, batch, void)
+    return accept_receipt(transport, batch, request, transport.request(**request, has_halves=len(batch) > 1, once=once))
+
+
+def post_request(transport: Transport, batch: list[Row], void: str | None = None) -> Json:
+    """Return the transport's arguments for a batch of one kind."""
     body = "\n".join(map(line, batch)) + "\n"
     if len(body) > BODY_BYTES_MAX:
         raise RequestError("the body is too large", 413)
     rest = batch[0][2]
     path = void or ("/items" if rest is None else "/readings" if type(rest) is EncodedReading else "/events")
     headers = {"Content-Type": "application/x-ndjson", **transport.session.headers()}
-    receipt = transport.request(
-        "POST", f"{path}?partial=true", "accepted", has_halves=len(batch) > 1, once=once, content=body, headers=headers
-    )
+    return {"method": "POST", "path": f"{path}?partial=true", "field": "accepted", "content": body, "headers": headers}
+
+
+def accept_receipt(
+    transport: Transport, batch: list[Row], request: Json, receipt: Json
+) -> list[tuple[Row, RequestError]]:
+    """Return the invalid items. The others are durable."""
     if receipt.get("token"):
-        transport.session.record(headers, receipt)
+        transport.session.record(request["headers"], receipt)
     if warnings := receipt.get("warnings"):
         transport.warnings.warn("the service warns: " + "; ".join(map(str, warnings)))
     if conflicting := receipt.get("conflicting"):
@@ -196,4 +205,6 @@ def _post(transport: Transport, batch: list[Row], void: str | None, once: bool) 
     invalid = {error["index"]: error for error in receipt.get("errors", ())}
     if receipt["accepted"] != len(batch) - len(invalid):
         raise RequestError("the response does not account for every item; check the URL", 200, foreign=True)
+    if type(batch[0][2]) is EncodedReading:
+        transport.settlements.acknowledge(batch)
     return [(batch[n], RequestError(error["detail"], 422, code=error.get("code"))) for n, error in invalid.items()]

@@ -62,7 +62,6 @@ class Queue(Sender):
             if self._in_flight + len(self._rows) >= self._max_pending + OVERFLOW_SETTLEMENTS_MAX:
                 return False
             self._rows.append(row)
-            self._settlement_round = self._rounds_begun + 1
             self._schedule(len(self._rows))
             return True
 
@@ -97,7 +96,7 @@ class Queue(Sender):
     def _deliver(self, rows: list[Row], once: bool) -> Outcome:
         pid = os.getpid()
         try:
-            result = deliver(self._transport, rows, self._batch_size, once=once)
+            result = deliver(self._transport, rows, self.batch_size, once=once)
         except Exception as unforeseen:  # Callers wait for these items, whatever went wrong.
             result = Result([], rows, RequestError(repr(unforeseen)))
         if os.getpid() != pid:

@@ -17,13 +17,14 @@ from datetime import datetime, timezone
 from decimal import Context, Decimal
 
 from ._deadline import Deadline
-from ._delivery import Row, reading_row
+from ._delivery import Row, accept_receipt, post_request, reading_row
 from ._log import log
 from ._readings import DIMENSIONS_MAX, VALUE_CHARS_MAX, Amounts, amounts
 from ._sender import Sender
+from ._settlements import Settlement, could_fit
 from ._spends import Spend
-from ._transport import Transport
-from ._types import Amount, DeadlineError, Dimension, Limit, LimitExceeded, SpendError, SpendResult
+from ._transport import Json, Transport
+from ._types import Amount, DeadlineError, Dimension, Limit, LimitExceeded, RequestError, SpendError, SpendResult
 
 # The dimension by which a sweep finds open reservations.
 RESERVED = "headcount_reserved"
@@ -33,6 +34,8 @@ SETTLEMENT_REVISION = 2
 EXACT = Context(prec=VALUE_CHARS_MAX // 2, Emin=-VALUE_CHARS_MAX, Emax=VALUE_CHARS_MAX, traps=[])
 # The greatest amount that the service rounds to 0.
 ZERO_MAX = Decimal("0.5e-12")
+# The most settlements in one post of a refused call.
+SETTLEMENTS_PER_POST_MAX = 1000
 
 
 class Reservation:
@@ -85,14 +88,55 @@ class Reservation:
             amounts(totals, self._time, None, 0)
             self._totals, self._has_notes = totals, True
 
-    def _settlement(self, tenant: str) -> Row:
+    def _settlement(self, tenant: str, estimate: Amounts) -> Settlement:
         """Take no more notes. Every call returns the same reading."""
         with self._lock:
             self._is_settled = True
         values = tuple((meter, str(total or 0)) for meter, total in self._totals.items())
         # With dimensions, a call that used nothing would bill an active user.
         dimensions = self._dimensions if any(it.copy_abs() > ZERO_MAX for it in self._totals.values()) else ()
-        return reading_row(tenant, self._id, Amounts(self._time, values, dimensions, SETTLEMENT_REVISION))
+        used = Amounts(self._time, values, dimensions, SETTLEMENT_REVISION)
+        return Settlement(reading_row(tenant, self._id, used), self._time, estimate, used)
+
+
+class _Posts:
+    """Posts the settlements that a refusal has missed. The sender may be held up by a silent URL or by a backlog."""
+
+    def __init__(self, transport: Transport, missed: list[Settlement], size: int) -> None:
+        self._transport = transport
+        self._missed = missed
+        self._size = min(size, SETTLEMENTS_PER_POST_MAX)
+
+    def send(self, deadline: Deadline) -> None:
+        while batch := self._next_batch():
+            with self._halving(batch):
+                request = post_request(self._transport, batch)
+                self._accept(batch, request, self._transport.request(**request, is_urgent=True, deadline=deadline))
+
+    async def asend(self, deadline: Deadline) -> None:
+        while batch := self._next_batch():
+            with self._halving(batch):
+                request = post_request(self._transport, batch)
+                receipt = self._transport.arequest(**request, is_urgent=True, deadline=deadline)
+                self._accept(batch, request, await deadline.bound(receipt))
+
+    def _next_batch(self) -> list[Row]:
+        self._missed = [it for it in self._missed if it in self._transport.settlements]
+        return [it.row for it in self._missed[: self._size]]
+
+    def _accept(self, batch: list[Row], request: Json, receipt: Json) -> None:
+        # The sender posts these too, and reports the invalid ones.
+        accept_receipt(self._transport, batch, request, receipt)
+        del self._missed[: len(batch)]
+
+    @contextlib.contextmanager
+    def _halving(self, batch: list[Row]) -> Iterator[None]:
+        try:
+            yield
+        except RequestError as error:
+            if error.status != 413 or len(batch) == 1:
+                raise
+            self._size = len(batch) // 2
 
 
 class _Block:
@@ -122,6 +166,7 @@ class _Block:
         self._call = Reservation(time, reading)
         marked = {**dict(reading.dimensions), RESERVED: "true"}
         self._spend = Spend(transport, (tenant, self._call.id, time), dict(reading.values), marked, limits)
+        self._estimate = reading._replace(dimensions=tuple(marked.items()))
         self._was_entered = False
 
     @contextlib.contextmanager
@@ -152,6 +197,27 @@ class _Block:
             raise undecided from error.__cause__
         self._transport.fail_open_warnings.warn(f"calls are served without checking their limits: {undecided}")
 
+    def _missed(self, result: SpendResult, delivered: list[Settlement]) -> list[Settlement]:
+        """Return the settlements that may not have counted in a refusal. `delivered` has those since its spend."""
+        if result:
+            return []
+        # In this order, a settlement that is acknowledged meanwhile is in at least one of the lists.
+        pending = self._transport.settlements.pending(self._tenant)
+        return list(dict.fromkeys(delivered + pending))
+
+    @contextlib.contextmanager
+    def _asking_again(self, refusal: SpendResult, missed: list[Settlement]) -> Iterator[_Posts]:
+        """Surround the second spend. Without its decision, the refusal stands unless the settlements may explain it."""
+        try:
+            yield _Posts(self._transport, missed, self._sender.batch_size)
+        except (RequestError, DeadlineError) as error:
+            if not all(could_fit(self._estimate, *it, missed) for it in zip(self._spend.limits, refusal.limits)):
+                return
+            if isinstance(error, SpendError):
+                raise
+            reason = RequestError(f"the estimate may fit once this client's settlements are delivered: {error}")
+            raise SpendError(reason, self._call.time, False) from error
+
     def _end(self, is_normal: bool) -> None:
         if _settle([self]) and is_normal and not self._call._has_notes:
             what = f"the reservation {self._call.id} of {self._tenant!r:.80}"
@@ -161,12 +227,12 @@ class _Block:
 class Block(_Block):
     def __enter__(self) -> Reservation:
         with self._opening() as deadline:
-            missed_settlements = self._sender.watch_settlements()
-            result = self._spend.send(deadline)
-            if not result and missed_settlements():
-                # Without a second decision, the refusal stands.
-                with contextlib.suppress(DeadlineError, SpendError):
-                    self._sender.drain(deadline)
+            with self._transport.settlements.watching(self._tenant) as delivered:
+                result = self._spend.send(deadline)
+                missed = self._missed(result, delivered)
+            if missed:
+                with self._asking_again(result, missed) as posts:
+                    posts.send(deadline)
                     result = self._spend.send(deadline)
             _check_admitted(result)
         return self._call
@@ -178,11 +244,12 @@ class Block(_Block):
 class AsyncBlock(_Block):
     async def __aenter__(self) -> Reservation:
         with self._opening() as deadline:
-            missed_settlements = self._sender.watch_settlements()
-            result = await self._spend.asend(deadline)
-            if not result and missed_settlements():
-                with contextlib.suppress(DeadlineError, SpendError):
-                    await deadline.bound(self._sender.adrain(deadline))
+            with self._transport.settlements.watching(self._tenant) as delivered:
+                result = await self._spend.asend(deadline)
+                missed = self._missed(result, delivered)
+            if missed:
+                with self._asking_again(result, missed) as posts:
+                    await posts.asend(deadline)
                     result = await self._spend.asend(deadline)
             _check_admitted(result)
         return self._call
@@ -210,7 +277,7 @@ def _settle(blocks: Iterable[_Block]) -> bool:
     """Settle the blocks that are open in this process, and return whether there were any."""
     own = [it for it in blocks if it in _open and it._call._pid == os.getpid()]
     for block in own:
-        block._sender.queue_settlement(block._call._settlement(block._tenant))
+        block._sender.queue_settlement(block._call._settlement(block._tenant, block._estimate))
         # Only now, or a concurrent close could flush too early. If both queue the reading, it counts once.
         _open.discard(block)
     for sender in {it._sender for it in own}:

@@ -27,6 +27,7 @@ from . import _process, _uwsgi
 from ._deadline import NO_DEADLINE, Deadline
 from ._delivery import Row, failure
 from ._log import Throttle, log
+from ._settlements import Settlement, Settlements
 from ._transport import Transport, iter_backoffs
 from ._types import DeliveryError, Failure, HeadcountError, KeptError, RequestError
 
@@ -73,7 +74,7 @@ class Sender(ABC):
 
     def __init__(self, transport: Transport, batch_size: int, max_age: float, max_pending: int) -> None:
         self._transport = transport
-        self._batch_size = min(batch_size, max_pending)
+        self.batch_size = min(batch_size, max_pending)
         self._max_age = min(max_age, AGE_MAX_S)
         self._max_pending = max_pending
         self._closed = False
@@ -84,6 +85,7 @@ class Sender(ABC):
     def reset(self) -> None:
         """Start empty. After a fork the parent delivers what was queued, and may have held the lock."""
         self._transport.session.reset_lock()
+        self._transport.settlements = Settlements()
         # Reentrant, so that a signal handler can flush.
         self._lock = threading.RLock()
         self._changed = threading.Condition(self._lock)
@@ -94,8 +96,6 @@ class Sender(ABC):
         self._paused_until = 0.0
         self._backoffs = iter_backoffs()
         self._rounds_begun = self._rounds_ended = 0
-        # The round that takes the latest settlement, and the latest round that left nothing to retry.
-        self._settlement_round = self._complete_round = 0
         self._round_end = _promise()
         self._flushes: list[_Flush] = []
         self._failures: list[Failure] = []
@@ -152,16 +152,14 @@ class Sender(ABC):
     def _take(self) -> Callable[[], Outcome]:
         """Begin a round, and return its work, which must not raise. The lock is held."""
 
-    def queue_settlement(self, row: Row) -> None:
+    def queue_settlement(self, settlement: Settlement) -> None:
         """Take a settlement without waiting or raising, even if the client is full or closed. Call `wake` next."""
-        if not self._store_settlement(row):
+        # First, because a running round may deliver the settlement as soon as it is stored.
+        self._transport.settlements.add(settlement)
+        settlement.is_queued = self._store_settlement(settlement.row)
+        if not settlement.is_queued:
             error = RequestError("not sent, because too many settlements are undelivered")
-            self._give_up([failure(row, error)], self._max_pending)
-
-    def watch_settlements(self) -> Condition:
-        """Return a check of whether any settlement has been pending between now and the time of the check."""
-        complete_round = self._complete_round
-        return lambda: self._settlement_round > complete_round
+            self._give_up([failure(settlement.row, error)], self._max_pending)
 
     def wait(self, is_over: Condition, deadline: Deadline = NO_DEADLINE) -> None:
         while True:
@@ -227,8 +225,8 @@ class Sender(ABC):
 
     def _schedule(self, waiting: int) -> None:
         """Make a round due for this many items. The lock is held."""
-        if waiting == 1 or waiting == self._batch_size:
-            self._due = 0 if waiting == self._batch_size else min(self._due, time.monotonic() + self._max_age)
+        if waiting == 1 or waiting == self.batch_size:
+            self._due = 0 if waiting == self.batch_size else min(self._due, time.monotonic() + self._max_age)
             self._changed.notify_all()
 
     @contextlib.contextmanager
@@ -330,8 +328,6 @@ class Sender(ABC):
                 self._paused_until = max(time.monotonic() + next(self._backoffs), self._transport.ready_at())
             else:
                 self._paused_until, self._backoffs = 0, iter_backoffs()
-                if outcome.due == NEVER or any(it.round <= self._rounds_ended for it in self._flushes):
-                    self._complete_round = self._rounds_ended
             may_pass = isinstance(outcome.error, RequestError) and outcome.error.retryable
             for flush in self._flushes:
                 if flush.round <= self._rounds_ended and not (may_pass and self._paused_until <= flush.deadline):

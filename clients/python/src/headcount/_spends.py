@@ -51,6 +51,8 @@ class Spend:
         self._doubt = Doubt()
         amounts = _readings.amounts(values, self._time, dimensions, 0)
         encoded = [(it, _limit(it, self._time)) for it in limits]
+        # As they are sent.
+        self.limits = [fields for _, fields in encoded]
         self._balances = [fields for it, fields in encoded if isinstance(it, BalanceLimit)]
         # Each spend learns the horizon anew: a restore can lower it, and a later start would silently omit readings.
         self._horizon: datetime | None = None
@@ -63,7 +65,7 @@ class Spend:
             "time": self._time.isoformat(),
             "values": dict(amounts.values),
             "dimensions": dict(amounts.dimensions),
-            "limits": [fields for _, fields in encoded],
+            "limits": self.limits,
         }
 
     @property

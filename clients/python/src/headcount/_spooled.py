@@ -15,6 +15,7 @@ from collections.abc import Callable
 from ._clock import is_service_behind
 from ._delivery import Result, Row, Sieve, deliver, failure
 from ._sender import KEPT_LISTED_MAX, NEVER, OVERFLOW_SETTLEMENTS_MAX, Outcome, Sender
+from ._settlements import Settlement
 from ._spool import CLAIM_S, REFUSED, Content, Kind, Spool
 from ._transport import Transport
 from ._types import Failure, HeadcountError, RequestError, SpoolError
@@ -64,7 +65,6 @@ class SpoolSender(Sender):
             if len(self._overflow) + len(overflow) > OVERFLOW_SETTLEMENTS_MAX:
                 return False
             self._overflow.update(overflow)
-            self._settlement_round = self._rounds_begun + 1
             self._added += 1
             self._schedule(self._added)
             return True
@@ -91,9 +91,12 @@ class SpoolSender(Sender):
         self._is_recovering = False
         with_refused = bool(self._flushes) or time.monotonic() >= self._refused_due
         overflow = list(self._overflow)
-        return lambda: self._deliver(overflow, claim_s, with_refused)
+        settlements = self._transport.settlements.queued()
+        return lambda: self._deliver(overflow, settlements, claim_s, with_refused)
 
-    def _deliver(self, overflow: list[Row], claim_s: float, with_refused: bool) -> Outcome:
+    def _deliver(
+        self, overflow: list[Row], settlements: list[Settlement], claim_s: float, with_refused: bool
+    ) -> Outcome:
         spool = self._spool
         this = _Round(spool, self._post, lambda failures: self._give_up(failures, self._max_pending))
         error: HeadcountError | None = None
@@ -113,6 +116,9 @@ class SpoolSender(Sender):
                 # Their client may die before it has delivered them.
                 if any(map(spool.sealed, REFUSED)):
                     due = min(due, time.monotonic() + CLAIM_S)
+                elif with_refused or due == NEVER:
+                    # Another client of the spool may have got the receipts.
+                    self._transport.settlements.remove(it for it in settlements if it.row[0] not in this.refused)
         except HeadcountError as stop:
             error = stop.with_traceback(None)
         except Exception as unforeseen:  # Callers wait for this round, whatever went wrong.
@@ -137,7 +143,7 @@ class SpoolSender(Sender):
         # Memory does not outlast `close` or the exit, so their round retries for `retry_for` and then gives up.
         once = not (self._closed or self._is_exiting)
         try:
-            result = deliver(self._transport, rows, self._batch_size, once=once, sieve=Sieve(self._transport))
+            result = deliver(self._transport, rows, self.batch_size, once=once, sieve=Sieve(self._transport))
         except Exception as unforeseen:  # The last round must end, whatever went wrong.
             result = Result([], rows, RequestError(repr(unforeseen)))
         done = set(rows).difference(result.unsent if once else ())
@@ -148,7 +154,7 @@ class SpoolSender(Sender):
             raise result.error
 
     def _post(self, rows: list[Row]) -> Result:
-        return deliver(self._transport, rows, self._batch_size, once=True, sieve=Sieve(self._transport))
+        return deliver(self._transport, rows, self.batch_size, once=True, sieve=Sieve(self._transport))
 
 
 class _Round:

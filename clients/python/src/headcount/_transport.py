@@ -27,6 +27,8 @@ from ._log import Throttle
 from ._pool import AsyncPool, Pool
 from ._routes import explain
 from ._session import Session
+from ._settlements import Settlements
+from ._silence import PATIENCE_S, Abandoned, Health, Patience, cancelling
 from ._streams import Attempt
 from ._times import instant
 from ._types import EXPIRED, ExpiredError, RequestError
@@ -64,8 +66,15 @@ class Doubt:
 class _Failures:
     """The failed attempts of one request, by coordinator."""
 
-    def __init__(self, path: str, count: int) -> None:
+    def __init__(self, method: str, path: str, count: int, retry_for: float, once: bool) -> None:
         self._is_spend = path == "/spend"
+        # A reopening takes minutes, and a repetition would report that the name was not erased.
+        self.may_abandon = count > 1 and not (method == "POST" and path.endswith("/reopen"))
+        self.patience_s = PATIENCE_S
+        self.retry_until = time.monotonic() + retry_for
+        self.once = once
+        # The attempts that were not abandoned.
+        self.attempts = 0
         self.errors: dict[int, RequestError] = {}
         # These pauses delay only this request.
         self.pauses: list[tuple[float, RequestError | None]] = [(0, None)] * count
@@ -93,6 +102,7 @@ class Transport:
         self.timeout = timeout
         self.retry_for = retry_for
         self.session = Session()
+        self.settlements = Settlements()
         self.warnings = Throttle()
         self.conflict_warnings = Throttle()
         self.fail_open_warnings = Throttle()
@@ -102,6 +112,7 @@ class Transport:
         # Threads share these two without a lock: a race costs one attempt at a worse coordinator.
         self._current = 0
         self._pauses: list[tuple[float, RequestError | None]] = [(0, None)] * len(self.urls)
+        self._health = [Health() for _ in self.urls]
         self._addresses = [_addresses.Addresses() for _ in self.urls]
         # Connections belong to one process, and async ones to one event loop. Each URL has a pool.
         self._pools = {os.getpid(): self._new_pools()}
@@ -117,6 +128,7 @@ class Transport:
         *,
         has_halves: bool = False,
         once: bool = False,
+        is_urgent: bool = False,
         deadline: Deadline = NO_DEADLINE,
         doubt: Doubt | None = None,
         **request: Any,
@@ -124,23 +136,27 @@ class Transport:
         """Return the answer, which has `field`.
 
         With `has_halves`, raise a 408 instead of sending the same bytes again. With `once`, ask each URL once, and
-        wait only for a rate limit.
+        wait only for a rate limit. With `is_urgent`, leave a slow URL before it is known to be silent.
         """
         pid = os.getpid()
         pools = self._pools.get(pid) or self._pools.setdefault(pid, self._new_pools())
-        failures = _Failures(path, len(self.urls))
-        attempts = self._attempts(failures, once, deadline)
+        failures = _Failures(method, path, len(self.urls), self.retry_for, once)
+        attempts = self._attempts(failures, deadline)
         while True:
             node, wait, backoff = next(attempts)
             if wait:
                 time.sleep(wait)
             outcome: httpx.Response | Exception | None = None
-            attempt = Attempt(deadline)
+            attempt = Attempt(deadline, self._patience(failures, node, is_urgent))
             try:
                 while outcome is None:
                     with self._watching(node, attempt, doubt):
                         timed = self._timed(request, deadline)
                         outcome = pools[node].request(method, self.urls[node] + path, **timed)
+            except Abandoned:
+                failures.patience_s *= 2
+                self._leave(node, self._alternative(failures, node))
+                continue
             except (httpx.RequestError, httpx.InvalidURL) as error:
                 outcome = error
             if not isinstance(answer := _judge(path, field, outcome), RequestError):
@@ -157,6 +173,7 @@ class Transport:
         path: str,
         field: str,
         *,
+        is_urgent: bool = False,
         deadline: Deadline = NO_DEADLINE,
         doubt: Doubt | None = None,
         **request: Any,
@@ -165,18 +182,22 @@ class Transport:
         if (pools := self._async_pools.get(loop)) is None:
             pools = [httpx.AsyncClient(**it) for it in self._settings(AsyncPool, _addresses.async_transport)]
             self._async_pools = {loop: pools}
-        failures = _Failures(path, len(self.urls))
-        attempts = self._attempts(failures, False, deadline)
+        failures = _Failures(method, path, len(self.urls), self.retry_for, once=False)
+        attempts = self._attempts(failures, deadline)
         while True:
             node, wait, backoff = next(attempts)
             await asyncio.sleep(wait)
             outcome: httpx.Response | Exception | None = None
-            attempt = Attempt(deadline)
+            attempt = Attempt(deadline, self._patience(failures, node, is_urgent))
             try:
                 while outcome is None:
-                    with self._watching(node, attempt, doubt):
+                    with self._watching(node, attempt, doubt), cancelling(attempt.patience):
                         timed = self._timed(request, deadline)
                         outcome = await pools[node].request(method, self.urls[node] + path, **timed)
+            except Abandoned:
+                failures.patience_s *= 2
+                self._leave(node, self._alternative(failures, node))
+                continue
             except (httpx.RequestError, httpx.InvalidURL) as error:
                 outcome = error
             if not isinstance(answer := _judge(path, field, outcome), RequestError):
@@ -236,17 +257,46 @@ class Transport:
                     if doubt and attempt.has_written:
                         doubt.exists = True
                     raise
+                self._health[node].note_response()
         except BaseException as error:
+            if isinstance(error, httpx.TransportError) and not isinstance(error, httpx.PoolTimeout):
+                self._health[node].is_silent = True
             if attempt.deadline.is_within(0):
-                self._current = (node + 1) % len(self.urls)
+                self._health[node].is_silent = True
+                self._leave(node, next(self._not_silent(node), None))
                 if isinstance(error, httpx.TimeoutException):
                     raise attempt.deadline.error() from error
             raise
 
-    def _attempts(self, failures: _Failures, once: bool, deadline: Deadline) -> Iterator[tuple[int, float, float]]:
+    def _patience(self, failures: _Failures, node: int, is_urgent: bool) -> Patience | None:
+        if not failures.may_abandon:
+            return None
+        return Patience(
+            self._health[node], failures.patience_s, is_urgent, lambda: self._alternative(failures, node) is not None
+        )
+
+    def _not_silent(self, node: int) -> Iterator[int]:
+        """Yield the other coordinators that are not silent, from the preferred one on."""
+        count = len(self.urls)
+        order = ((self._current + n) % count for n in range(count))
+        return (it for it in order if it != node and not self._health[it].is_silent)
+
+    def _alternative(self, failures: _Failures, node: int) -> int | None:
+        """Return a coordinator that a request could ask at once, instead of waiting for `node`."""
+        now = time.monotonic()
+        may_retry = not failures.once and now < failures.retry_until
+        for other in self._not_silent(node):
+            is_paused = max(failures.pauses[other][0], self._pauses[other][0]) > now
+            if not is_paused and (may_retry or other not in failures.errors):
+                return other
+        return None
+
+    def _leave(self, node: int, other: int | None) -> None:
+        self._current = (node + 1) % len(self.urls) if other is None else other
+
+    def _attempts(self, failures: _Failures, deadline: Deadline) -> Iterator[tuple[int, float, float]]:
         """Yield a coordinator, the wait before asking it, and its backoff if it fails. Raise when time is up."""
-        retry_until = time.monotonic() + self.retry_for
-        attempts, count = 0, len(self.urls)
+        count = len(self.urls)
         backoffs = iter_backoffs()
         while True:
             now = time.monotonic()
@@ -255,8 +305,9 @@ class Transport:
             node = self._current = min(((self._current + n) % count for n in range(count)), key=waits.__getitem__)
             error = pauses[node][1]
             # A coordinator that hangs must not use up the turn of the others.
-            has_turn = attempts < count and not waits[node]
-            if error and not has_turn and (now + waits[node] > retry_until or (once and error.status != 429)):
+            has_turn = failures.attempts < count and not waits[node]
+            is_late = now + waits[node] > failures.retry_until
+            if error and not has_turn and (is_late or (failures.once and error.status != 429)):
                 # That a coordinator is down says more than that another URL leads elsewhere.
                 errors = (error, *failures.errors.values())
                 raise next((it for it in errors if it.retryable), error).with_traceback(None)
@@ -264,11 +315,11 @@ class Transport:
                 cause = error if waits[node] else None
                 raise deadline.error(cause) from cause
             yield node, waits[node], next(backoffs)
-            attempts += 1
 
     def _note(self, failures: _Failures, node: int, error: RequestError, backoff: float) -> None:
         """Leave a coordinator alone after its error, or raise the error if no retry can help."""
         failures.errors[node] = error
+        failures.attempts += 1
         pauses = failures.pauses if failures.is_own(error) else self._pauses
         if failures.needs_another_url(error):
             if sum(map(failures.needs_another_url, failures.errors.values())) == len(self.urls):
