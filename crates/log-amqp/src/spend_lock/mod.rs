@@ -8,6 +8,7 @@ mod chain;
 mod keeper;
 mod obstacle;
 mod rivals;
+mod silence;
 mod state;
 
 use std::convert::Infallible;
@@ -152,8 +153,12 @@ impl SpendLock {
     /// Why spends cannot be decided, at this coordinator or at another.
     #[must_use]
     pub fn outage(&self) -> Option<String> {
-        let own = self.shared.outage(&self.shared.state.lock());
-        own.or_else(|| self.shared.rivals().outage())
+        let (shared, mut state) = (&self.shared, self.shared.state.lock());
+        match (shared.silence(&mut state), shared.obstacle(&state)) {
+            (Some(silence), Some(obstacle)) => Some(format!("{silence}, but {obstacle}")),
+            (Some(silence), None) => Some(silence),
+            (None, _) => shared.outage(&state).or_else(|| shared.rivals().outage()),
+        }
     }
 
     /// Releases the lock, and ignores later requests.
@@ -220,13 +225,22 @@ impl Shared {
         Some(self.obstacle(state).unwrap_or(why))
     }
 
+    /// Describes a holder that has fallen silent. This is not announced, because every coordinator
+    /// notices the silence itself.
+    fn silence(&self, state: &mut State) -> Option<String> {
+        let is_own_tenure = state.tenure.is_some();
+        state.last_holder.observe(&self.rivals(), is_own_tenure);
+        state.last_holder.silence(&self.nodes.borrow())
+    }
+
     /// Changes the state, and shows the result in the metrics and to the other coordinators.
     fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let mut state = self.state.lock();
         let result = change(&mut state);
         let outage = self.outage(&state);
+        let is_unavailable = self.silence(&mut state).is_some() || outage.is_some();
         metrics::gauge!(telemetry::SPEND_LOCK_HELD).set(u8::from(state.tenure.is_some()));
-        metrics::gauge!(telemetry::SPENDS_UNAVAILABLE).set(u8::from(outage.is_some()));
+        metrics::gauge!(telemetry::SPENDS_UNAVAILABLE).set(u8::from(is_unavailable));
         self.claim.send_if_modified(|claim| {
             let is_news = claim.outage.is_some() != outage.is_some();
             claim.outage = outage.map(|why| why.chars().take(OUTAGE_CHARS_MAX).collect());

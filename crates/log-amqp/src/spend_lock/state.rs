@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::obstacle::Obstacle;
 use super::rivals::Rivals;
+use super::silence::LastHolder;
 
 /// How long a request may stay without a holder before that is an outage and not a handover.
 const HANDOVER_MAX: Duration = Duration::from_secs(2);
@@ -43,6 +44,7 @@ pub(super) struct State {
     pub failure: Option<Failure>,
     /// The incarnation id of the rival that announced the lock at the last look.
     pub other_holder: Option<u64>,
+    pub last_holder: LastHolder,
 }
 
 /// Why a coordinator's spends cannot be decided.
