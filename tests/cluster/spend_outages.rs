@@ -2,7 +2,9 @@
 //!
 //! Invariant: the 503 and the status of every coordinator name the cause, until it is repaired.
 
+use serde_json::json;
 use tokio::net::TcpSocket;
+use tokio::task::JoinSet;
 
 use crate::broker::Broker;
 use crate::cluster::{Cluster, Setup};
@@ -161,4 +163,43 @@ async fn a_holder_that_cannot_reach_the_counters_hands_over() {
     assert_eq!(cluster.spend_lock_holder().await, 1);
     cluster.wait_for_metric(0, UNAVAILABLE, 0).await;
     status_at(&mut cluster, 1, &[], true);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_frozen_holder_is_named_and_its_failover_is_no_fault() {
+    let mut cluster = start(Setup::new()).await;
+    cluster.spend_surely(0, "first").await;
+    let [frozen, other] = [0, 1].map(|number| cluster.coordinator(number).process.url());
+    for number in [0, 1] {
+        status_at(&mut cluster, number, &["decides spends: ", &frozen], true);
+    }
+
+    cluster.coordinator(0).process.pause();
+    let mut hanging = JoinSet::new();
+    for id in 0..30 {
+        let spend = json!({
+            "tenant": "frozen", "id": id.to_string(), "time": "2025-05-14T09:00:00Z",
+            "values": {"tokens": 1}, "limits": [{"meter": "tokens", "max": 1_000}],
+        });
+        let request = cluster.http.post(format!("{other}/spend")).json(&spend);
+        hanging.spawn(request.send());
+    }
+    let silent = format!("at {frozen}, has been silent");
+    status_at(&mut cluster, 1, &["decides spends: NO. ", &silent], false);
+    for answer in hanging.join_all().await {
+        assert_eq!(answer.expect("answered").status(), 503);
+    }
+
+    cluster.spend_surely(1, "after").await;
+    // Not awaited, because slow spends are forgotten after a minute.
+    let told = run(&["status", "--url", &other]);
+    let moved = format!("at {frozen}. Spends delayed at this node: 3");
+    for part in ["the spend lock has just moved: ", &moved] {
+        assert!(told.stdout.contains(part), "{}", told.stdout);
+    }
+    assert!(!told.stdout.contains("NO."), "{}", told.stdout);
+    status_at(&mut cluster, 1, &["has just moved"], true);
+
+    cluster.coordinator(0).process.resume();
+    status_at(&mut cluster, 0, &["has just moved", &other], true);
 }

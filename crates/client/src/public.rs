@@ -193,6 +193,9 @@ pub struct Nodes {
     /// The coordinator that decides a cluster's spends, while one holds the lock.
     #[serde(default)]
     pub spend_lock: Option<SpendLockHolder>,
+    /// When and from whom the holder took the lock, for a minute after a move.
+    #[serde(default)]
+    pub spend_lock_moved: Option<String>,
     /// Why a cluster's spends cannot be decided, during an outage.
     #[serde(default)]
     pub why_not_spends: Option<String>,
@@ -220,7 +223,8 @@ pub struct SpendLockHolder {
     pub url: String,
 }
 
-/// Figures beyond [`CounterStatus`]. Unreachable counters, and releases up to 0.5, report none.
+/// Figures beyond [`CounterStatus`]. Unreachable counters, and releases up to 0.5, report no
+/// numbers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct CounterFigures {
@@ -230,6 +234,9 @@ pub struct CounterFigures {
     pub corrections: Option<u64>,
     /// The free space on the counter's file system, in bytes.
     pub disk_free_bytes: Option<u64>,
+    /// Whether an `unreachable` counter runs, and is only late because of a backlog.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub busy: bool,
 }
 
 #[derive(Deserialize)]

@@ -27,7 +27,7 @@ const FACTS = [
 const NOTES = ["problem", "reason", "catch_up", "warning"];
 
 /** The states of a counter, the worst first. */
-const STATES = ["unreachable", "incomplete", "complete"];
+const STATES = ["unreachable", "incomplete", "busy", "complete"];
 
 /** The parts of a replica in a move of its partition. */
 const MOVES = ["joining", "leaving"];
@@ -47,7 +47,7 @@ export function byName(replicas) {
   for (const replica of replicas) {
     const { name, partition } = replica;
     const own = partition == null ? name : name.slice(0, name.lastIndexOf(`-p${partition}`));
-    counters.set(own, [...(counters.get(own) ?? []), replica]);
+    counters.set(own, [...(counters.get(own) ?? []), replica.busy ? { ...replica, state: "busy" } : replica]);
   }
   return [...counters].map(([name, [first, ...more]]) =>
     first.partition == null ? first : together(name, [first, ...more]));

@@ -44,10 +44,12 @@ function troubles(counter) {
   return [[title, found.map(sentence).join(" ")]];
 }
 
-/** The problems of all counters, each as a title and a detail. */
-function problems(counters) {
+/** The problems of spends and of all counters, each as a title and a detail. */
+function problems(live, counters) {
+  const spends = [["Spends cannot be decided", live.why_not_spends], ["Spends are slow", live.slow_spends]]
+    .filter(([, why]) => why != null).map(([title, why]) => [title, sentence(why)]);
   const conflicts = counters.some((counter) => counter.conflicting_readings);
-  return [...counters.flatMap(troubles), ...(conflicts ? [["Some readings conflict", CONFLICTS]] : [])];
+  return [...spends, ...counters.flatMap(troubles), ...(conflicts ? [["Some readings conflict", CONFLICTS]] : [])];
 }
 
 /** A view with the titles of whatever is wrong above it, so that operators see them on the first page. */
@@ -57,7 +59,7 @@ export function withProblems({ element, close }) {
     const titles = [
       live.refuses_posts == null ? null : "Posts are refused",
       live.is_inexact == null ? null : "Counts are not exact",
-      ...problems(byName(live.counters)).map(([title]) => title),
+      ...problems(live, byName(live.counters)).map(([title]) => title),
     ].filter(Boolean);
     refill(notice, titles.length ? trouble(titles.join(" · "), h("a", { href: "#/" }, "See the reasons")) : null);
   };
@@ -217,9 +219,10 @@ export function overview(session) {
     setText(tiles.append.value, duration(live.now.append_p99_ms));
     first.hidden = live.items !== 0 || tenants > 0;
     const counters = byName(live.counters);
-    setText(moving, counters.flatMap(moves).join(" "));
+    const lock = live.spend_lock_moved == null ? [] : [`The spend lock moved ${live.spend_lock_moved}.`];
+    setText(moving, [...counters.flatMap(moves), ...lock].join(" "));
     moving.hidden = moving.textContent === "";
-    const found = problems(counters);
+    const found = problems(live, counters);
     refill(wrong, found.map(([title, detail]) => trouble(title, detail)));
     wrong.hidden = found.length === 0;
     const last = recent.at(-1) ?? points?.at(-1);

@@ -28,6 +28,7 @@
 
 mod api;
 mod app;
+mod backlog;
 mod backup;
 mod body;
 mod connection;

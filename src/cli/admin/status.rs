@@ -39,6 +39,8 @@ const CONFLICTING: &str = "repeated an id with other values or dimensions, and o
     counts; to correct a reading, send a greater revision";
 /// The prefix of the reason that a counter reports while waiting for a backup's history.
 const NOT_RESTORED: &str = "not restored";
+/// The state that is shown for a counter whose status is late because of a backlog.
+const BUSY: &str = "busy";
 
 /// The state of a cluster, as one coordinator sees it.
 #[derive(Serialize)]
@@ -60,6 +62,9 @@ struct ClusterStatus {
     /// The coordinator that decides spends, while one holds the lock.
     #[serde(skip_serializing_if = "Option::is_none")]
     spend_lock: Option<SpendLockHolder>,
+    /// Set for a minute after a failover. Does not affect health.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    spend_lock_moved: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     why_not_spends: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -139,6 +144,7 @@ impl ClusterStatus {
             wrong_clock: nodes.wrong_clock,
             older_format: nodes.older_format,
             spend_lock: nodes.spend_lock,
+            spend_lock_moved: nodes.spend_lock_moved,
             why_not_spends: nodes.why_not_spends,
             slow_spends: nodes.slow_spends,
             expired_before: nodes.expired_before,
@@ -153,7 +159,7 @@ impl ClusterStatus {
             why_not_writes,
             reads: why_not_reads.is_none(),
             why_not_reads,
-            partitions_down: partitions_down(&counters),
+            partitions_down: partitions_down(&counters, &nodes.figures),
             counters,
             figures: nodes.figures,
             growth,
@@ -185,6 +191,20 @@ impl ClusterStatus {
         status
     }
 
+    fn write_spends(&self, text: &mut String) {
+        if let Some(why) = &self.why_not_spends {
+            let _ = writeln!(text, "decides spends: NO. {why}");
+        } else if let Some(SpendLockHolder { name, url, .. }) = &self.spend_lock {
+            let _ = writeln!(text, "decides spends: {name} at {url}");
+        }
+        if let Some(when) = &self.spend_lock_moved {
+            let _ = writeln!(text, "the spend lock has just moved: {when}");
+        }
+        if let Some(why) = &self.slow_spends {
+            let _ = writeln!(text, "answers spends in time: NO. {why}");
+        }
+    }
+
     fn text(&self) -> String {
         let mut text = String::new();
         for (what, why_not) in [
@@ -202,14 +222,7 @@ impl ClusterStatus {
         if let Some(why) = &self.older_format {
             let _ = writeln!(text, "keeps and lists the ids of readings: not yet. {why}");
         }
-        if let Some(why) = &self.why_not_spends {
-            let _ = writeln!(text, "decides spends: NO. {why}");
-        } else if let Some(SpendLockHolder { name, url, .. }) = &self.spend_lock {
-            let _ = writeln!(text, "decides spends: {name} at {url}");
-        }
-        if let Some(why) = &self.slow_spends {
-            let _ = writeln!(text, "answers spends in time: NO. {why}");
-        }
+        self.write_spends(&mut text);
         if let Some(horizon) = &self.expired_before {
             let _ = writeln!(text, "readings expired before: {horizon}");
         }
@@ -261,21 +274,25 @@ pub(crate) async fn in_time<T>(
 }
 
 /// The state of a counter as it is shown.
-fn state(counter: &CounterStatus) -> &str {
+fn state<'c>(counter: &'c CounterStatus, figures: &CounterFigures) -> &'c str {
     match &counter.reason {
+        _ if figures.busy => BUSY,
         Some(reason) if reason.starts_with(NOT_RESTORED) => NOT_RESTORED,
         _ => &counter.state,
     }
 }
 
 /// The partitions without a complete replica that consumes, each with the state of its replicas.
-fn partitions_down(counters: &[CounterStatus]) -> BTreeMap<u16, String> {
+fn partitions_down(
+    counters: &[CounterStatus],
+    figures: &[CounterFigures],
+) -> BTreeMap<u16, String> {
     let mut all = BTreeMap::<u16, Vec<_>>::new();
-    for (partition, counter) in counters
-        .iter()
-        .filter_map(|counter| Some((counter.partition?, counter)))
-    {
-        let state = match state(counter) {
+    for (counter, figures) in counters.iter().zip(figures) {
+        let Some(partition) = counter.partition else {
+            continue;
+        };
+        let state = match state(counter, figures) {
             "complete" if counter.problem.is_some() => "not consuming",
             state => state,
         };
@@ -285,11 +302,8 @@ fn partitions_down(counters: &[CounterStatus]) -> BTreeMap<u16, String> {
     }
     let down = all.into_iter().filter_map(|(partition, replicas)| {
         let has = |wanted| replicas.iter().any(|(_, state)| *state == wanted);
-        let what = if has(NOT_RESTORED) {
-            NOT_RESTORED
-        } else {
-            "down"
-        };
+        let what = [NOT_RESTORED, BUSY].into_iter().find(|state| has(*state));
+        let what = what.unwrap_or("down");
         let each = replicas
             .iter()
             .map(|(name, state)| format!("{name} is {state}"));
@@ -473,7 +487,7 @@ fn row((counter, figures): (&CounterStatus, &CounterFigures)) -> [String; 10] {
     let known = |value: Option<u64>, show: fn(u64) -> String| value.map_or("-".to_owned(), show);
     [
         counter.name.clone(),
-        state(counter).to_owned(),
+        state(counter, figures).to_owned(),
         known(counter.items, |items| HumanCount(items).to_string()),
         known(counter.lag_ms, |ms| format!("{:.1} s", ms as f64 / 1e3)),
         known(counter.queue_messages, |messages| {
@@ -546,6 +560,7 @@ mod tests {
             wrong_clock: None,
             older_format: None,
             spend_lock: None,
+            spend_lock_moved: Some("3 s ago".into()),
             slow_spends: None,
             why_not_spends: None,
             expired_before: None,
@@ -584,6 +599,7 @@ mod tests {
         let text = status.text();
         for line in [
             "accepts posts: yes",
+            "the spend lock has just moved: 3 s ago",
             "answers exactly: NO. No counter is complete.",
             "COUNTER    STATE           ITEMS  LAG  QUEUE  DISK  MEMORY  RELEASE  READINGS  FREE",
             "c1         complete    1,234,567    -      -     -       -        -         -     -",
@@ -605,13 +621,17 @@ mod tests {
             replica(1, "a-p1", "unreachable"),
             replica(1, "b-p1", "incomplete"),
             replica(2, "b-p2", "complete"),
+            replica(3, "a-p3", "unreachable"),
         ];
+        let mut figures = [CounterFigures::default(); 6];
+        figures[5].busy = true;
         counters[4].reason = Some(headcount_model::NOT_RESTORED.into());
         let expected = [
             (1, "down (a-p1 is unreachable, b-p1 is incomplete)".into()),
             (2, "not restored (b-p2 is not restored)".into()),
+            (3, "busy (a-p3 is busy)".into()),
         ];
-        assert_eq!(partitions_down(&counters), expected.into());
+        assert_eq!(partitions_down(&counters, &figures), expected.into());
     }
 
     #[test]

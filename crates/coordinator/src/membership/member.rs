@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::floor::{Comparison, Floor};
 use headcount_model::Requirement;
@@ -32,6 +33,23 @@ pub(crate) struct KnownIncarnation {
     pub beyond_floor: Arc<Requirement>,
 }
 
+/// Why a counter's status is missing.
+#[derive(Clone)]
+pub(crate) enum NoStatus {
+    /// The status did not arrive in time.
+    Late,
+    Failed(QueryError),
+}
+
+impl From<NoStatus> for QueryError {
+    fn from(why: NoStatus) -> Self {
+        match why {
+            NoStatus::Late => Self::Unreachable("it does not answer in time".into()),
+            NoStatus::Failed(error) => error,
+        }
+    }
+}
+
 /// A counter that can be queried.
 pub(crate) struct Member {
     pub name: String,
@@ -43,7 +61,9 @@ pub(crate) struct Member {
     /// Whether the counter reported that it has stopped consuming its queue.
     halted: AtomicBool,
     /// The error of the last maintenance poll; `None` if the poll succeeded.
-    silence: Mutex<Option<QueryError>>,
+    silence: Mutex<Option<NoStatus>>,
+    /// When the last status arrived, or else when the counter was discovered.
+    answered_at: Mutex<Instant>,
     /// The digest of erased tenants in the counter's last answer. Reset to 0 after an attempt to
     /// fetch the tenants.
     pub erased_digest: AtomicU64,
@@ -58,6 +78,7 @@ impl Member {
             comparison: tokio::sync::Mutex::default(),
             halted: AtomicBool::new(false),
             silence: Mutex::default(),
+            answered_at: Mutex::new(Instant::now()),
             erased_digest: AtomicU64::new(0),
         }
     }
@@ -92,42 +113,45 @@ impl Member {
 
     /// Queries the counter's status. May return a cached error, but never a cached status: the
     /// counter may have lost its disk since.
-    pub(crate) async fn status(&self) -> Result<Status, QueryError> {
+    pub(crate) async fn status(&self) -> Result<Status, NoStatus> {
         let silence = self.silence.lock().clone();
         match silence {
             Some(error) => self.status_within(SILENT_STATUS_WAIT, error).await,
-            None => self.status_within(STATUS_WAIT, too_slow()).await,
+            None => self.status_within(STATUS_WAIT, NoStatus::Late).await,
         }
     }
 
     /// Polls the counter's status for maintenance. Logs when the counter stops or resumes
     /// answering.
     pub(crate) async fn status_for_maintenance(&self) -> Result<Status, QueryError> {
-        let status = self.status_within(STATUS_TIMEOUT, too_slow()).await;
+        let status = self.status_within(STATUS_TIMEOUT, NoStatus::Late).await;
         let silence = status.as_ref().err().cloned();
         let was_silent = std::mem::replace(&mut *self.silence.lock(), silence.clone()).is_some();
         let counter = &self.name;
         match silence {
             Some(error) if !was_silent => {
+                let error = QueryError::from(error);
                 tracing::warn!(counter, %error, "counter does not answer");
             }
             None if was_silent => tracing::info!(counter, "counter answers again"),
             _ => {}
         }
-        status
+        status.map_err(QueryError::from)
     }
 
     /// Queries the counter's status; returns `error` on timeout.
-    async fn status_within(
-        &self,
-        timeout: Duration,
-        error: QueryError,
-    ) -> Result<Status, QueryError> {
+    async fn status_within(&self, timeout: Duration, error: NoStatus) -> Result<Status, NoStatus> {
         let status = tokio::time::timeout(timeout, self.replica.status());
-        let status = status.await.unwrap_or(Err(error))?;
+        let status = status.await.map_err(|_| error)?.map_err(NoStatus::Failed)?;
+        *self.answered_at.lock() = Instant::now();
         let is_halted = status.problem.is_some();
         self.halted.store(is_halted, Ordering::Relaxed);
         Ok(status)
+    }
+
+    /// The time since the counter's last status, or since its discovery.
+    pub(crate) fn unanswered_for(&self) -> Duration {
+        self.answered_at.lock().elapsed()
     }
 
     /// Whether the counter has halted, and so falls behind for the rest of its incarnation.
@@ -142,8 +166,4 @@ impl Member {
             .lock()
             .take_if(|known| known.revision == revision);
     }
-}
-
-fn too_slow() -> QueryError {
-    QueryError::Unreachable("it does not answer in time".into())
 }

@@ -13,9 +13,10 @@ use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::busy::LateCounter;
 use super::erased::KnownErased;
 use super::lag::{LagChange, LagClock};
-use super::member::Member;
+use super::member::{Member, NoStatus};
 use super::neighbours::Neighbours;
 use super::queue_placement::QueuePlacement;
 use headcount_model::{Growth, Partition, is_senior_replica};
@@ -31,7 +32,8 @@ pub struct CounterInfo {
     pub name: String,
     /// The partition that the counter holds; `None` if the cluster has only one.
     pub partition: Option<Partition>,
-    /// Its status, or why it cannot be queried.
+    /// Its status, or why it cannot be queried. [`QueryError::Busy`] means that the counter runs,
+    /// but is late because it works through a backlog.
     pub status: Result<Status, QueryError>,
     /// The length of the counter's queue; `None` if unknown or if there is no queue.
     pub queue_messages: Option<u64>,
@@ -273,7 +275,7 @@ impl Members {
     pub(crate) async fn poll_status(&self, member: &Member) {
         let status = member.status_for_maintenance().await;
         let waits_since = self.reported_state(&member.name).waits_since;
-        self.note_lag(&member.name, &status, waits_since);
+        self.note_lag(&member.name, status.as_ref().ok(), waits_since);
     }
 
     /// Records `status` and returns the counter's lag in milliseconds. Logs when the counter falls
@@ -281,13 +283,13 @@ impl Members {
     fn note_lag(
         &self,
         name: &str,
-        status: &Result<Status, QueryError>,
+        status: Option<&Status>,
         waits_since: Option<Instant>,
     ) -> Option<u64> {
         let mut lags = self.lags.lock();
         let clock = lags.entry(name.to_owned()).or_default();
         let now = Instant::now();
-        if let Ok(status) = status {
+        if let Some(status) = status {
             clock.note(status, now);
         }
         let lag_ms = clock.lag_ms(waits_since, now)?;
@@ -304,11 +306,27 @@ impl Members {
     }
 
     async fn info(&self, members: &MemberSet, name: &str) -> CounterInfo {
-        let status = match members.present.get(name) {
+        let member = members.present.get(name);
+        let unseen = || QueryError::Unreachable("it has not been seen yet".into());
+        let status = match member {
             Some(member) => member.status().await,
-            None => Err(QueryError::Unreachable("it has not been seen yet".into())),
+            None => Err(NoStatus::Failed(unseen())),
         };
         let state = self.reported_state(name);
+        let lag_ms = self.note_lag(name, status.as_ref().ok(), state.waits_since);
+        let is_busy = |member: &Arc<Member>| {
+            let counter = LateCounter {
+                unheard_for: state.seen_at.map(|at| at.elapsed()),
+                unanswered_for: member.unanswered_for(),
+                queue_messages: state.queue_messages.unwrap_or(0),
+                lag_ms: lag_ms.unwrap_or(0),
+            };
+            counter.is_busy()
+        };
+        let status = status.map_err(|why| match why {
+            NoStatus::Late if member.is_some_and(is_busy) => QueryError::Busy,
+            why => why.into(),
+        });
         let is_planned = self.planned.lock().iter().any(|planned| planned == name);
         let joins = is_planned && !members.configured.contains(name);
         CounterInfo {
@@ -317,7 +335,7 @@ impl Members {
             queue_messages: state.queue_messages,
             // The messages in a queue are the batches that its counter has not applied.
             lag_batches: state.queue_messages,
-            lag_ms: self.note_lag(name, &status, state.waits_since),
+            lag_ms,
             status,
             last_seen_ms_ago: state.seen_at.map(|at| at.elapsed().as_millis() as u64),
             url: state.url,

@@ -301,6 +301,25 @@ async fn named_counters_that_were_never_seen_are_listed() {
     assert!(unseen.to_string().contains("not been seen"), "{unseen}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_late_counter_with_a_backlog_is_busy_until_its_announcements_stop() {
+    let world = World::new(2);
+    world.counters[0].set(Mode::Silent);
+    world.counters[1].set(Mode::Gone);
+    for name in ["c0", "c1"] {
+        world.coordinator.note_reported_state(name, |state| {
+            (state.seen_at, state.queue_messages) = (Some(Instant::now()), Some(40));
+        });
+    }
+    let are_busy = async || {
+        let views = world.coordinator.counters().await.into_iter();
+        Vec::from_iter(views.map(|view| view.status == Err(headcount_rpc::QueryError::Busy)))
+    };
+    assert_eq!(are_busy().await, [true, false]);
+    tokio::time::advance(Duration::from_secs(3)).await;
+    assert_eq!(are_busy().await, [false, false]);
+}
+
 #[tokio::test]
 async fn strong_reads_are_refused_at_once_while_the_log_is_blocked_and_beyond_their_number() {
     let world = World::new(3);

@@ -26,6 +26,7 @@ use crate::history::{NodeSample, Point};
 use crate::json::to_json;
 use crate::request::grant::Grant;
 use crate::response::Whole;
+use crate::slow_spends::SpendReport;
 use headcount_runtime::clock::now_ms;
 
 /// Interval of events while a page is open.
@@ -44,6 +45,10 @@ struct LiveAnswer {
     /// Why answers are not exact; none if they are.
     #[serde(rename = "is_inexact")]
     inexact_reason: Option<String>,
+    /// As in `GET /counters`.
+    why_not_spends: Option<String>,
+    slow_spends: Option<String>,
+    spend_lock_moved: Option<String>,
     /// Distinct ids over all tenants; `None` if some partition had no responding counter.
     items: Option<u64>,
     /// Readings of all tenants; none if no counter of a partition reports them.
@@ -52,12 +57,14 @@ struct LiveAnswer {
     counters: Vec<CounterAnswer>,
 }
 
-/// Samples the cluster's state periodically, until `app` is dropped.
+/// Samples the cluster's state periodically, until `app` is dropped. The samples also explain slow
+/// spends.
 pub(crate) async fn record(app: Weak<App>) {
     let mut last: Option<NodeSample> = None;
     let mut last_point: Option<NodeSample> = None;
     for tick in 0_u32.. {
         let Some(app) = app.upgrade() else { return };
+        app.recent_spends.note_holder(app.spends.holder());
         let is_point = tick % POINT_INTERVALS == 0;
         if is_point || app.live.event.receiver_count() > 0 {
             let (sample, answer) = take_sample(&app, last.as_ref()).await;
@@ -78,6 +85,7 @@ pub(crate) async fn record(app: Weak<App>) {
 async fn take_sample(app: &App, before: Option<&NodeSample>) -> (NodeSample, LiveAnswer) {
     let counters = app.coordinator.counters().await;
     let (refuses_posts, inexact_reason) = health::reasons(app, &counters);
+    let spends = SpendReport::observe(app, &counters);
     let rendered = (app.render_metrics)();
     let answers = counters
         .iter()
@@ -87,6 +95,9 @@ async fn take_sample(app: &App, before: Option<&NodeSample>) -> (NodeSample, Liv
         version: env!("CARGO_PKG_VERSION"),
         refuses_posts,
         inexact_reason,
+        why_not_spends: spends.outage,
+        slow_spends: spends.why_slow,
+        spend_lock_moved: spends.lock_moved,
         items: sample.items,
         readings: sample.readings,
         now: sample.since(before.unwrap_or(&sample), now_ms()),

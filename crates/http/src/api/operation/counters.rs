@@ -12,10 +12,12 @@ use crate::api::clock;
 use crate::api::metering::meter_reads::older_format;
 use crate::api::openapi_types::KeyProblems;
 use crate::app::App;
+use crate::backlog;
 use crate::connection::tls::Certificate;
 use crate::error::utc_or_null;
 use crate::request::grant::Grant;
 use crate::response::{Whole, json};
+use crate::slow_spends::SpendReport;
 use headcount_coordinator::{CounterInfo, Moving};
 use headcount_model::Horizon;
 use headcount_rpc::Status;
@@ -56,13 +58,18 @@ pub(crate) struct CountersAnswer {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     spend_lock: Option<SpendLockHolder>,
+    /// For a minute after another coordinator took the lock: when, and from whom. This is not an
+    /// error.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false, nullable = false)]
+    spend_lock_moved: Option<String>,
     /// Why a cluster's spends cannot be decided, at this coordinator or at another; otherwise
     /// absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     why_not_spends: Option<String>,
     /// Present while over 5 % of this node's spends in the last minute, and at least ten, took more
-    /// than a second or lost their caller.
+    /// than a second or lost their caller. The spends around a move of the lock do not count.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     slow_spends: Option<String>,
@@ -89,7 +96,7 @@ pub(crate) enum CounterState {
     Complete,
     /// The counter responds, but may lack items.
     Incomplete,
-    /// The counter does not respond.
+    /// The counter does not respond in time. See also `busy`.
     #[default]
     Unreachable,
 }
@@ -147,6 +154,12 @@ pub(crate) struct CounterAnswer {
     moving: Option<CounterMove>,
     /// The state of the counter.
     state: CounterState,
+    /// `true` if an `unreachable` counter runs, and is only late because it works through a
+    /// backlog; otherwise absent.
+    // Not a state, because clients of earlier releases know only three.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    busy: bool,
     /// Why the counter is unreachable or incomplete, or a note that batches are missing.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
@@ -339,6 +352,7 @@ pub(crate) async fn get_counters(State(app): State<Arc<App>>, grant: Grant) -> W
         .iter()
         .filter_map(|counter| counter.status.as_ref().ok());
     let horizon = statuses.map(|status| status.horizon).max();
+    let spends = SpendReport::observe(&app, &counters);
     json(&CountersAnswer {
         expired_before: horizon.unwrap_or_default(),
         last_backup_ms: app.last_backup_ms(&counters),
@@ -346,12 +360,13 @@ pub(crate) async fn get_counters(State(app): State<Arc<App>>, grant: Grant) -> W
             .err()
             .map(|problem| problem.kind_and_detail().1),
         older_format: older_format(&app),
-        spend_lock: app.spends.holder().map(|holder| SpendLockHolder {
+        spend_lock: spends.holder.map(|holder| SpendLockHolder {
             name: holder.name,
             url: holder.url,
         }),
-        why_not_spends: app.spends.outage(),
-        slow_spends: app.recent_spends.why_slow(),
+        spend_lock_moved: spends.lock_moved,
+        why_not_spends: spends.outage,
+        slow_spends: spends.why_slow,
         tenants_hidden: !grant.may_read() || grant.restricted().is_some(),
         counters: counters.into_iter().map(answer).collect(),
         certificate_expires_ms: app.certificate.as_ref().and_then(Certificate::expires_ms),
@@ -360,7 +375,9 @@ pub(crate) async fn get_counters(State(app): State<Arc<App>>, grant: Grant) -> W
 
 impl From<CounterInfo> for CounterAnswer {
     fn from(view: CounterInfo) -> Self {
+        let backlog = backlog::is_busy(&view).then(|| backlog::size(&view));
         let mut answer = Self {
+            busy: backlog.is_some(),
             name: view.name,
             partition: view.partition.map(|partition| partition.0),
             moving: view.moving.map(|moving| match moving {
@@ -383,9 +400,12 @@ impl From<CounterInfo> for CounterAnswer {
             answer.queue_members = Some(placement.members.into_iter().collect());
             answer.queue_members_online = Some(placement.online.into_iter().collect());
         }
-        match view.status {
-            Err(error) => answer.reason = Some(error.to_string()),
-            Ok(status) => answer.set_status(status),
+        match (view.status, backlog) {
+            (Ok(status), _) => answer.set_status(status),
+            (Err(_), Some(size)) => {
+                answer.reason = Some(format!("it works through a backlog ({size})"));
+            }
+            (Err(error), None) => answer.reason = Some(error.to_string()),
         }
         answer
     }
@@ -430,5 +450,23 @@ impl CounterAnswer {
         self.disk_bytes = Some(status.disk_bytes);
         self.memory_bytes = Some(status.memory_bytes);
         self.memory_wanted_bytes = Some(status.memory_wanted_bytes).filter(|bytes| *bytes > 0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backlog::tests::lagging;
+    use headcount_rpc::QueryError;
+
+    #[test]
+    fn a_busy_counter_keeps_a_state_that_older_clients_know_and_names_its_backlog() {
+        let answer = CounterAnswer::from(CounterInfo {
+            status: Err(QueryError::Busy),
+            ..lagging("c1", 12_000)
+        });
+        assert!(answer.busy && matches!(answer.state, CounterState::Unreachable));
+        let reason = "it works through a backlog (12.0 s behind, 7 batches in its queue)";
+        assert_eq!(answer.reason.as_deref(), Some(reason));
     }
 }

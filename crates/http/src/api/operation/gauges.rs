@@ -3,6 +3,7 @@
 //! Invariant: while a counter is unreachable, only `up` changes, and the lag if batches are
 //! waiting. The other gauges keep their last known values. A removed counter has no gauges.
 
+use crate::backlog;
 use headcount_coordinator::CounterInfo;
 use headcount_keys::Keys;
 use headcount_rpc::Status;
@@ -15,7 +16,8 @@ pub(crate) fn report(view: &CounterInfo) {
     let set = |gauge: &'static str, value: f64| {
         metrics::gauge!(gauge, "counter" => name.to_owned()).set(value);
     };
-    set(telemetry::COUNTER_UP, flag(view.status.is_ok()));
+    let is_up = view.status.is_ok() || backlog::is_busy(view);
+    set(telemetry::COUNTER_UP, flag(is_up));
     if let Some(messages) = view.queue_messages {
         set(telemetry::COUNTER_QUEUE_MESSAGES, messages as f64);
     }

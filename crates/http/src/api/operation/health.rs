@@ -17,6 +17,7 @@ use super::gauges;
 use crate::api::clock;
 use crate::api::openapi_types::KeyProblems;
 use crate::app::App;
+use crate::backlog;
 use crate::error::{PROBLEM_JSON, Problem};
 use crate::request::known::{FOR, ReadyParams};
 use crate::request::params::QueryParams;
@@ -202,9 +203,12 @@ fn keeps_up(counter: &CounterInfo) -> bool {
 /// The error for when none of `counters` keeps up.
 fn nobody_keeps_up<'c>(counters: impl Iterator<Item = &'c CounterInfo> + Clone) -> Problem {
     let partitions = for_partitions(counters.clone().map(|counter| counter.partition));
-    let remedy = match counters.clone().find(|counter| is_not_restored(counter)) {
-        Some(counter) => format!("The counter {} is {NOT_RESTORED}", counter.name),
-        None => "See GET /counters".to_owned(),
+    let not_restored = counters.clone().find(|counter| is_not_restored(counter));
+    let busy = counters.clone().find(|counter| backlog::is_busy(counter));
+    let remedy = match (not_restored, busy) {
+        (Some(counter), _) => format!("The counter {} is {NOT_RESTORED}", counter.name),
+        (None, Some(counter)) => format!("The counter {} is busy with a backlog", counter.name),
+        (None, None) => "See GET /counters".to_owned(),
     };
     let nobody =
         || format!("No complete counter answers and accepts deliveries{partitions}. {remedy}.");
