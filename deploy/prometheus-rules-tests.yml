@@ -485,7 +485,7 @@ tests:
             exp_annotations:
               summary: "Most spends at a fail"
               description: "The response to a failed spend has the cause. Check headcount status too."
-  # Three minutes in which 30 % of the spends are slow, or lose their callers.
+  # Three minutes in which 30 % of the spends are slow, or lose their callers. A failover is shorter.
   - interval: 30s
     input_series:
       - series: 'headcount_spend_duration_seconds_bucket{instance="slow", le="+Inf"}'
@@ -504,12 +504,16 @@ tests:
         values: '0+1000x40'
       - series: 'headcount_spends_abandoned_total{instance="busy"}'
         values: '0+30x40'
+      - series: 'headcount_spends_total{instance="failover", outcome="admitted"}'
+        values: '0+100x40'
+      - series: 'headcount_spends_abandoned_total{instance="failover"}'
+        values: '0x20 65 130x19'
     alert_rule_test:
-      - eval_time: 10m
+      - eval_time: 12m
         alertname: HeadcountSpendsSlow
       - eval_time: 17m
         alertname: HeadcountSpendsSlow
-      - eval_time: 13m
+      - eval_time: 14m
         alertname: HeadcountSpendsSlow
         exp_alerts:
           - exp_labels:
@@ -517,10 +521,10 @@ tests:
               instance: slow
             exp_annotations:
               summary: "Spends at slow take over a second, or their callers give up"
-              description: "Check the CPU and the disks of the nodes and the broker, and whether limits scan. See Slow spends in the manual."
+              description: "headcount status names a backlog. Otherwise check the CPU and the disks, and whether limits scan. See Slow spends in the manual."
           - exp_labels:
               severity: critical
               instance: left
             exp_annotations:
               summary: "Spends at left take over a second, or their callers give up"
-              description: "Check the CPU and the disks of the nodes and the broker, and whether limits scan. See Slow spends in the manual."
+              description: "headcount status names a backlog. Otherwise check the CPU and the disks, and whether limits scan. See Slow spends in the manual."

@@ -47,18 +47,18 @@ groups:
           summary: "Most spends at {{ $labels.instance }} fail"
           description: "The response to a failed spend has the cause. Check headcount status too."
       # The rule of `headcount status`: over 5 %, and at least ten a minute. A limit's first spend scans, so a few slow
-      # spends are normal.
+      # spends are normal. Waits longer than its window, so that a failover's slow spends do not fire it.
       - alert: HeadcountSpendsSlow
         expr: >
           (rate(headcount_spend_duration_seconds_bucket{le="+Inf"}[2m]) - ignoring (le) rate(headcount_spend_duration_seconds_bucket{le=~"1|1.0"}[2m])
             > ignoring (le) clamp_min(0.05 * rate(headcount_spend_duration_seconds_bucket{le="+Inf"}[2m]), 1 / 6))
           or (rate(headcount_spends_abandoned_total[2m]) > clamp_min(0.05 * sum without (outcome) (rate(headcount_spends_total[2m])), 1 / 6))
-        for: 1m
+        for: 3m
         labels:
           severity: critical
         annotations:
           summary: "Spends at {{ $labels.instance }} take over a second, or their callers give up"
-          description: "Check the CPU and the disks of the nodes and the broker, and whether limits scan. See Slow spends in the manual."
+          description: "headcount status names a backlog. Otherwise check the CPU and the disks, and whether limits scan. See Slow spends in the manual."
       - alert: HeadcountCounterUnreachable
         expr: headcount_counter_up == 0
         for: 5m
