@@ -1,7 +1,6 @@
 //! Decides which posts may be appended now, and how long the others wait. Does no I/O.
 //!
-//! Invariant: a post waits only while the window is full and the counters make progress. A post
-//! whose deadline has passed is never held.
+//! Invariant: a post waits only while the window is full and the counters make progress.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -26,16 +25,21 @@ pub(crate) const WAIT_MAX: Duration = Duration::from_secs(3);
 /// of ten readings thus waits for at most 60 ms.
 const BYTES_PER_SECOND_MIN: f64 = 16_384.0;
 
+/// How long a post would take at [`BYTES_PER_SECOND_MIN`].
+pub(super) fn slowest_time(bytes: u64) -> Duration {
+    Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND_MIN)
+}
+
 /// How long a post of `bytes` may wait. Most of `timeout` is left for the append.
 pub(super) fn wait_max(bytes: u64, timeout: Duration) -> Duration {
-    let by_size = Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND_MIN);
-    by_size.min(WAIT_MAX).min(timeout / 3)
+    slowest_time(bytes).min(WAIT_MAX).min(timeout / 3)
 }
 
 /// A waiting post. Posts pass in this order, so a short post overtakes the posts of a backfill.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct WaitKey {
-    pub deadline: Instant,
+    /// The post's arrival plus its [`slowest_time`], like the finish time of fair queueing.
+    due: Instant,
     arrival: u64,
 }
 
@@ -94,10 +98,10 @@ impl<P: Clone, W> Backlog<P, W> {
     }
 
     /// Holds a post until there is room, or until it is [withdrawn](Self::withdraw).
-    pub(super) fn hold(&mut self, bytes: u64, deadline: Instant, waker: W) -> WaitKey {
+    pub(super) fn hold(&mut self, bytes: u64, due: Instant, waker: W) -> WaitKey {
         self.arrivals += 1;
         let key = WaitKey {
-            deadline,
+            due,
             arrival: self.arrivals,
         };
         self.waiting.insert(key, (bytes, waker));
@@ -173,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn posts_pass_in_the_order_of_their_deadlines_until_the_window_is_full() {
+    fn posts_pass_as_they_are_due_until_the_window_is_full() {
         let (mut backlog, now) = (Backlog::new(), Instant::now());
         backlog.pass(WINDOW_BYTES);
         assert!(backlog.note_appended(WINDOW_BYTES, || ()));

@@ -1,6 +1,7 @@
 //! Backpressure in a cluster (docs/adr/0033-pacing.md). The broker confirms posts faster than
-//! counters apply them, and spends and exact reads wait behind the difference. So a post waits while
-//! a window of earlier posts is not applied. `backlog` decides, and `probe` asks the counters.
+//! counters apply them, and spends and exact reads wait behind the difference. So a post waits
+//! while a window of earlier posts is not applied. `backlog` decides, and `probe` asks the
+//! counters.
 //!
 //! Invariant: pacing only delays a post, by at most [`backlog::WAIT_MAX`]. No outcome and no answer
 //! depends on what the counters report here.
@@ -24,8 +25,8 @@ use headcount_runtime::supervisor::{Ended, Task};
 use headcount_telemetry as telemetry;
 use probe::{LastCommits, PROBE_WAIT, probe};
 
-/// Posts up to this size, about 150 readings, have a window of their own. Live traffic and
-/// settlements therefore do not wait for a backfill.
+/// Posts up to this size, about 150 readings, have a window of their own. So live traffic, such as
+/// a client's settlements, does not wait for a backfill.
 const SMALL_BYTES_MAX: u64 = 16 << 10;
 
 /// The last confirmed sequence of each partition.
@@ -75,7 +76,8 @@ impl Pacer {
                 wait_seconds: metrics::histogram!(telemetry::PACING_SECONDS),
             })
         };
-        (!parts.first()?.inner.writer.tells_new).then(|| Self {
+        let is_behind_broker = !parts.first()?.inner.writer.tells_new;
+        is_behind_broker.then(|| Self {
             small: lane(),
             large: lane(),
             inflation: 1,
@@ -98,8 +100,8 @@ impl Pacer {
 impl Paced<'_> {
     /// Calls `append` with the rest of `timeout`, once the backlog allows.
     ///
-    /// Waiting items take memory that other posts need. So unless `may_hold`, the items are appended
-    /// first, and only the answer waits. That slows the sender just as much.
+    /// Waiting items take memory that other posts need. So unless `may_hold`, the items are
+    /// appended first, and only the answer waits. That slows the sender just as much.
     pub(crate) async fn append<T, E, F: Future<Output = Result<T, E>>>(
         self,
         may_hold: bool,
@@ -108,22 +110,38 @@ impl Paced<'_> {
     ) -> Result<T, E> {
         let Self { lane, bytes } = self;
         let began = Instant::now();
+        let due = began + backlog::slowest_time(bytes);
         let deadline = began + backlog::wait_max(bytes, timeout);
         if may_hold {
-            let _entry = lane.enter(bytes, deadline).await;
+            let _entry = lane.wait_for_room(bytes, due, deadline).await;
             return append(timeout.saturating_sub(began.elapsed())).await;
         }
-        let entry = lane.enter(bytes, began).await;
+        let entry = lane.pass_at_once(bytes);
         let appended = append(timeout).await?;
         drop(entry);
-        lane.enter(0, deadline).await;
+        // The bytes are in the backlog already.
+        lane.wait_for_room(0, due, deadline).await;
         Ok(appended)
     }
 }
 
 impl Lane {
-    /// Waits for room in the window, at most until `deadline`.
-    async fn enter<'l>(self: &'l Arc<Self>, bytes: u64, deadline: Instant) -> Entry<'l> {
+    fn pass_at_once<'l>(self: &'l Arc<Self>, bytes: u64) -> Entry<'l> {
+        self.backlog.lock().pass(bytes);
+        Entry {
+            lane: self,
+            bytes,
+            waiting: None,
+        }
+    }
+
+    /// Lets `bytes` pass once the window has room for the post that is `due`, or at `deadline`.
+    async fn wait_for_room<'l>(
+        self: &'l Arc<Self>,
+        bytes: u64,
+        due: Instant,
+        deadline: Instant,
+    ) -> Entry<'l> {
         let began = Instant::now();
         let mut entry = Entry {
             lane: self,
@@ -137,7 +155,7 @@ impl Lane {
                 return entry;
             }
             let (waker, woken) = oneshot::channel();
-            (backlog.hold(bytes, deadline, waker), woken)
+            (backlog.hold(bytes, due, waker), woken)
         };
         entry.waiting = Some(key);
         let _ = timeout_at(deadline, woken).await;

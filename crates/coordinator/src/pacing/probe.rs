@@ -15,7 +15,7 @@ use super::backlog::Progress;
 use crate::Coordinator;
 use crate::membership::member::Member;
 use headcount_model::{Partition, Requirement, Sequence};
-use headcount_rpc::{CountsQuery, Coverage, ReadRequirement, Revision};
+use headcount_rpc::{CountsQuery, Coverage, QueryError, ReadRequirement, Revision};
 
 /// How long a counter may wait for the batches before it answers.
 pub(super) const PROBE_WAIT: Duration = Duration::from_millis(250);
@@ -23,8 +23,8 @@ pub(super) const PROBE_WAIT: Duration = Duration::from_millis(250);
 /// How long a counter may be silent before it counts as down.
 pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long a counter that lacks batches may commit nothing before it counts as stalled. The largest
-/// post takes about a second.
+/// How long a counter that lacks batches may commit nothing before it counts as stalled. The
+/// largest post takes about a second.
 pub(crate) const COMMIT_GAP_MAX: Duration = Duration::from_secs(2);
 
 /// What the counters have answered since a majority was last up to date.
@@ -92,13 +92,24 @@ pub(super) async fn probe(
 async fn coverage(part: &Coordinator, member: &Member, sequence: Sequence) -> Option<Coverage> {
     let mut batches = Requirement::default();
     batches.add(Partition(0), part.inner.writer.epoch, sequence);
-    let requirement = ReadRequirement {
-        batches,
-        wait: PROBE_WAIT,
-        ..ReadRequirement::default()
+    let (reader, nothing) = (&part.inner.reader, CountsQuery(Arc::new([])));
+    let ask = async |wait| {
+        let requirement = ReadRequirement {
+            batches: batches.clone(),
+            wait,
+            ..ReadRequirement::default()
+        };
+        let deadline = Instant::now() + wait;
+        reader
+            .ask(member, &nothing, &requirement, None, deadline)
+            .await
     };
-    let (nothing, deadline) = (CountsQuery(Arc::new([])), Instant::now() + PROBE_WAIT);
-    let asked = (part.inner.reader).ask(member, &nothing, &requirement, None, deadline);
-    let answer = timeout(PROBE_TIMEOUT, asked).await.ok()?.ok()?;
-    Some(answer.coverage)
+    let answer = async {
+        match ask(PROBE_WAIT).await {
+            // The reads that wait for a backlog have taken all places, but the counter works.
+            Err(QueryError::Busy) => ask(Duration::ZERO).await,
+            answer => answer,
+        }
+    };
+    Some(timeout(PROBE_TIMEOUT, answer).await.ok()?.ok()?.coverage)
 }

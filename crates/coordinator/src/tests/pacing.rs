@@ -183,6 +183,25 @@ async fn small_posts_and_spends_do_not_wait_for_a_backfill() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_post_of_medium_size_overtakes_a_backfill() {
+    let (_, coordinator) = cluster();
+    let live = async {
+        for _ in 0..5 {
+            assert!(post(&coordinator, LARGE / 5).await < 2 * LARGE_TIME);
+        }
+    };
+    tokio::join!(flood(&coordinator, 16, 2, LARGE), live);
+}
+
+#[tokio::test(start_paused = true)]
+async fn counters_without_room_for_waiting_queries_still_set_the_pace() {
+    let (broker, coordinator) = cluster();
+    (broker.0.iter()).for_each(|queued| queued.counter.set(Mode::Busy));
+    flood(&coordinator, 4, 3, LARGE).await;
+    assert!(broker.0[0].peak() < 1.1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn one_counter_of_three_slows_nobody() {
     let faults: [fn(&Queued); 4] = [
         |queued| queued.slow_down(20),
