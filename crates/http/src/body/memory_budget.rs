@@ -87,6 +87,7 @@ impl MemoryBudget {
             of: Some((Arc::clone(self), client)),
             held: None,
             share: None,
+            error_bytes: 0,
         }
     }
 
@@ -157,14 +158,22 @@ struct ClientReservation {
     bytes: usize,
 }
 
-impl Drop for ClientReservation {
-    fn drop(&mut self) {
+impl ClientReservation {
+    fn shrink_to(&mut self, bytes: usize) {
+        let released = self.bytes.saturating_sub(bytes);
+        self.bytes -= released;
         if let Entry::Occupied(mut held) = self.of.held.lock().entry(self.client) {
-            *held.get_mut() -= self.bytes;
+            *held.get_mut() -= released;
             if *held.get() == 0 {
                 held.remove();
             }
         }
+    }
+}
+
+impl Drop for ClientReservation {
+    fn drop(&mut self) {
+        self.shrink_to(0);
     }
 }
 
@@ -174,6 +183,8 @@ pub(crate) struct BodyPermit {
     of: Option<(Arc<MemoryBudget>, Client)>,
     held: Option<OwnedSemaphorePermit>,
     share: Option<ClientReservation>,
+    /// The part of the reservation that is for the errors of invalid items.
+    error_bytes: usize,
 }
 
 impl BodyPermit {
@@ -212,6 +223,23 @@ impl BodyPermit {
             .is_none_or(|(budget, client)| budget.add(self, *client, bytes));
         self.of = of;
         is_taken
+    }
+
+    /// Like [`Self::take`], for errors that the response will list.
+    pub(crate) fn take_for_errors(&mut self, bytes: usize) -> bool {
+        let is_taken = self.take(bytes);
+        self.error_bytes += if is_taken { bytes } else { 0 };
+        is_taken
+    }
+
+    /// Releases all memory but that of the errors. A post may wait for seconds, and its body is
+    /// gone by then.
+    pub(crate) fn keep_only_errors(mut self) -> Self {
+        self.held = (self.held.as_mut()).and_then(|held| held.split(self.error_bytes));
+        if let Some(share) = &mut self.share {
+            share.shrink_to(self.error_bytes);
+        }
+        self
     }
 
     /// Whether the body may keep its memory while waiting. A small body counts against its client's
@@ -266,6 +294,20 @@ mod tests {
         let mut permit = budget.permit(client);
         let fits = parts.iter().all(|part| permit.take(*part));
         fits.then_some(permit)
+    }
+
+    #[test]
+    fn a_post_that_waits_keeps_only_the_memory_of_its_errors() {
+        let budget = Arc::new(MemoryBudget::new(64 * MIB, 8 * MIB));
+        let waiting = |_| {
+            let mut permit = budget.permit(ONE);
+            assert!(permit.take(8 * MIB) && permit.take_for_errors(MIB));
+            permit.keep_only_errors()
+        };
+        let posts = Vec::from_iter((0..24).map(waiting));
+        assert!(!budget.permit(ONE).take(8 * MIB + 1));
+        drop(posts);
+        assert!(budget.shares.held.lock().is_empty());
     }
 
     #[test]

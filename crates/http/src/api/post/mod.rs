@@ -205,8 +205,8 @@ struct Head {
 /// A parsed post.
 struct Parsed {
     items: Items,
-    /// The body's memory. Held until the coordinator's admission limit takes over or, if there are
-    /// errors to report, until the response is sent.
+    /// The body's memory. Held until the coordinator's admission limit takes over. The memory of
+    /// errors is held until the response is sent.
     permit: BodyPermit,
     partial: bool,
     earlier: HeldTokens,
@@ -398,7 +398,7 @@ impl<'a> Post<'a> {
         grant.check_all(items.tenants.iter().map(|items| items.tenant.tenant()))?;
         grant.take_items(items.count)?;
         // From here on, the coordinator's admission limit accounts for the items.
-        let held = (!items.left_out.is_empty()).then_some(permit);
+        let held = (!items.left_out.is_empty()).then(|| permit.keep_only_errors());
         let groups = match posted {
             Posted::Readings if !app.keeps_reading_ids => items.tenants.without_ids(),
             Posted::Items | Posted::Events | Posted::Readings => items.tenants,

@@ -43,7 +43,7 @@ impl Validity {
         let mut reserved_bytes = 0;
         let mut has_room = |bytes: usize| {
             reserved_bytes += bytes;
-            permit.take(bytes)
+            permit.take_for_errors(bytes)
         };
         let parsed = parse(Rules {
             invalid: self.invalid(&mut has_room),
@@ -63,7 +63,7 @@ impl Validity {
         let mut has_room = |bytes: usize| {
             let reused = bytes.min(reserved_bytes);
             reserved_bytes -= reused;
-            reused == bytes || permit.take(bytes - reused)
+            reused == bytes || permit.take_for_errors(bytes - reused)
         };
         parse(Rules {
             invalid: self.invalid(&mut has_room),
