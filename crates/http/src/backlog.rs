@@ -9,7 +9,7 @@ use headcount_coordinator::CounterInfo;
 use headcount_rpc::QueryError;
 
 /// The lag at which a counter makes a spend slow.
-const BACKLOG_LAG_MS: u64 = 1_000;
+const SLOW_SPEND_LAG_MS: u64 = 1_000;
 
 /// Whether the counter runs, but its status is late because of a backlog.
 pub(crate) fn is_busy(counter: &CounterInfo) -> bool {
@@ -33,7 +33,7 @@ fn consumes(counter: &CounterInfo) -> bool {
 
 /// A counter in this process has no queue: posts wait for its commits.
 fn has_backlog(counter: &CounterInfo) -> bool {
-    let lags = consumes(counter) && counter.lag_ms >= Some(BACKLOG_LAG_MS);
+    let lags = consumes(counter) && counter.lag_ms >= Some(SLOW_SPEND_LAG_MS);
     counter.url.is_some() && (lags || is_busy(counter))
 }
 

@@ -48,7 +48,7 @@ impl Slot {
     }
 }
 
-/// A change of the lock's holder.
+/// A change of the lock's holder, or a time without one.
 struct Move {
     from: Holder,
     /// The second in which the former holder was last seen.
@@ -76,6 +76,9 @@ struct Window {
     slots: [Slot; WINDOW_S as usize],
     /// The latest holder of the lock, and when it was last seen.
     holder: Option<(Holder, u64)>,
+    /// Whether the lock was seen without a holder since then. The same coordinator may take it
+    /// again, as after the loss of a broker node.
+    is_vacant: bool,
     moves: VecDeque<Move>,
     /// Names the latest backlog for which spends waited.
     backlog: String,
@@ -86,6 +89,7 @@ impl Window {
         Self {
             slots: [Slot::default(); WINDOW_S as usize],
             holder: None,
+            is_vacant: false,
             moves: VecDeque::new(),
             backlog: String::new(),
         }
@@ -115,7 +119,9 @@ impl Window {
     }
 
     fn note_holder(&mut self, holder: Holder, now_s: u64) {
-        let former = self.holder.take().filter(|(former, _)| *former != holder);
+        let was_vacant = std::mem::take(&mut self.is_vacant);
+        let former = self.holder.take();
+        let former = former.filter(|(former, _)| was_vacant || *former != holder);
         self.holder = Some((holder, now_s));
         if let Some((from, began_s)) = former {
             self.moves.truncate(MOVES_MAX - 1);
@@ -211,8 +217,10 @@ impl RecentSpends {
 
     /// Notes who holds the lock. Must be called about every second, so that moves are dated.
     pub(crate) fn note_holder(&self, holder: Option<Holder>) {
-        if let Some(holder) = holder {
-            self.window.lock().note_holder(holder, self.now_s());
+        let mut window = self.window.lock();
+        match holder {
+            Some(holder) => window.note_holder(holder, self.now_s()),
+            None => window.is_vacant = true,
         }
     }
 }
@@ -301,6 +309,20 @@ mod tests {
         assert_has(window.why_slow(false, 108), "10 took more");
         assert_has(window.lock_moved(161), "59 s ago");
         assert_eq!(window.lock_moved(162), None);
+    }
+
+    #[test]
+    fn a_lock_that_returns_to_its_holder_has_moved_too() {
+        let recent = RecentSpends::new();
+        for (name, has_moved) in [
+            (None, false),
+            (Some("a"), false),
+            (None, false),
+            (Some("a"), true),
+        ] {
+            recent.note_holder(name.map(holder));
+            assert_eq!(recent.window.lock().lock_moved(0).is_some(), has_moved);
+        }
     }
 
     #[test]
