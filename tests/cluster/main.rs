@@ -30,6 +30,7 @@ mod kinds;
 mod lagging;
 mod lock_owner;
 mod operations;
+mod pacing;
 mod panics;
 mod partitions;
 mod rabbitmq;
