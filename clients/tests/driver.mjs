@@ -55,9 +55,9 @@ const methods = {
       return { status, code, message, time, may_count: mayCount };
     }
   },
-  reserve: (tenant, { estimate, used, limits, dimensions, deadline }) =>
+  reserve: (tenant, { estimate, used, limits, dimensions, deadline, fail_open: failOpen }) =>
     client
-      .reserve(tenant, estimate, { limits, dimensions, deadlineMs: deadline * 1000 }, (call) => call.set(used))
+      .reserve(tenant, estimate, { limits, dimensions, failOpen, deadlineMs: deadline * 1000 }, (call) => call.set(used))
       .then(() => "served", (error) => error.name),
   void_readings: (tenant, ids) => client.voidReadings(tenant, ids),
   lookup_reading: (tenant, id) => client.lookupReading(tenant, id),

@@ -47,7 +47,8 @@ async def spend(client: Any, given: dict[str, Any], deadline: float | None = Non
 async def reserve(client: Any, tenant: str, given: dict[str, Any]) -> str:
     limits = [headcount.Limit(**keywords(it)) for it in given["limits"]]
     options = {name: given.get(name) for name in ("dimensions", "deadline")}
-    block = client.reserve(tenant, given["estimate"], limits=limits, **options)
+    fail_open = given.get("fail_open", False)
+    block = client.reserve(tenant, given["estimate"], limits=limits, fail_open=fail_open, **options)
     try:
         async with AsyncExitStack() as stack:
             is_async = isinstance(client, headcount.AsyncClient)

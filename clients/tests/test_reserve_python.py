@@ -140,8 +140,8 @@ def test_spends_without_a_decision(user: User, proxy: Proxy) -> None:
         assert (user.serve(tenant, fail_open=fail_open), user.billed(tenant)) == (outcome, bill)
     user.serve("refused")
     proxy.faults = [passing, passing, UNAVAILABLE]
-    assert user.serve("refused", fail_open=True) == "SpendError"
-    assert CANCELLED in user.billed("refused")
+    assert user.serve("refused", fail_open=True) == "served"
+    assert user.billed("refused") == [settled(200)] * 2
 
     user.open(keep_trying=True, retry_for=3600)
     proxy.faults = [problem(429, "rate-limited")] + [answer(503, headers={"Retry-After": "10"})]

@@ -177,6 +177,83 @@ def test_a_settlement_that_was_given_up_refuses_no_call(client: Driver, service:
     assert (reserve(client, "erased", 101), stored(service, "erased")) == ("LimitExceeded", [])
 
 
+def test_python_forgets_a_settlement_that_was_given_up(
+    python: Callable[[str], object], service: Service, proxy: Proxy
+) -> None:
+    proxy.faults = [passing, problem(403, "forbidden")]
+    python("""
+        import contextlib, time
+        from headcount import _settlements
+        with client.reserve("a", {"n": 60}, limits=[Limit("n", 100)]) as call:
+            call.set({"n": 1})
+        with contextlib.suppress(DeliveryError):
+            client.flush()
+        operator = Client(url)
+        operator.erase("a")
+        operator.reopen("a")
+        _settlements.monotonic = lambda: time.monotonic() + 10
+        with contextlib.suppress(LimitExceeded), client.reserve("a", {"n": 101}, limits=[Limit("n", 100)]):
+            raise AssertionError("served")
+    """)
+    assert stored(service, "a") == []
+
+
+def test_typescript_forgets_a_settlement_that_was_given_up(
+    node: Callable[[str], object], service: Service, proxy: Proxy
+) -> None:
+    proxy.faults = [passing, problem(403, "forbidden")]
+    node(f"""
+        const options = {{ limits: [{{ meter: "n", max: 100 }}] }}, operator = new Client("{proxy.url}");
+        await client.reserve("a", {{ n: 60 }}, options, (call) => call.set({{ n: 1 }}));
+        await assert.rejects(client.flush());
+        await operator.erase("a");
+        await operator.reopen("a");
+        const now = performance.now.bind(performance);
+        performance.now = () => now() + 10_000;
+        await assert.rejects(client.reserve("a", {{ n: 101 }}, options), {{ name: "LimitExceeded" }});
+    """)
+    assert stored(service, "a") == []
+
+
+def test_fail_open_serves_a_refused_call_that_could_fit(
+    client: Driver, service: Service, proxy: Proxy, tmp_path: Path
+) -> None:
+    client.open(proxy, retry_for=0, spool=str(tmp_path))
+    on_posts(proxy, UNAVAILABLE)
+    outcomes = [reserve(client, estimate=it, fail_open=True) for it in (60, 100, 60)]
+    assert outcomes == ["served", "LimitExceeded", "served"]
+    proxy.faults = []
+    until(lambda: client("flush") is None)
+    assert stored(service, "a") == [(2, {"n": "1"}, {})] * 2
+    on_posts(proxy, problem(403, "forbidden"))
+    assert [reserve(client, fail_open=True) for _ in range(2)] == ["served", "SpendError"]
+
+
+def test_a_post_does_not_return_to_a_url_that_it_has_abandoned(
+    client: Driver, proxy: Proxy, second: Proxy, silent: Fault
+) -> None:
+    client.open(proxy, second, retry_for=0)
+    for it in proxy, second:
+        on_posts(it, silent)
+    # Longer than the patience at both URLs together.
+    assert [reserve(client), reserve(client, deadline=3.5)] == ["served", "SpendError"]
+    assert [sum(it.path.startswith("/readings") for it in url.seen) for url in (proxy, second)] == [1, 1]
+
+
+def test_python_abandons_each_handshake_once(python: Callable[[str], object]) -> None:
+    python("""
+        import contextlib, socket
+        timeouts = []
+        def drop(address, timeout, **options):
+            timeouts.append(round(timeout))
+            raise socket.timeout
+        socket.create_connection = drop
+        with contextlib.suppress(RequestError):
+            Client([url, url + "/other"], timeout=15, retry_for=0).count("a")
+        assert timeouts == [1, 15, 15], timeouts
+    """)
+
+
 def test_a_settlement_that_another_client_of_the_spool_delivers_is_not_pending(
     client: Driver, launch: Callable[[str], Driver], proxy: Proxy, tmp_path: Path
 ) -> None:

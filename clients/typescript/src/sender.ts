@@ -165,6 +165,7 @@ export abstract class Sender {
 
   /** Hands items to the next flush. */
   protected giveUp(failures: readonly Failure[], listedMax = Infinity): void {
+    this.transport.settlements.giveUp(failures.map(({ item }) => item));
     const isListed = this.failures.length < listedMax;
     if (isListed) for (const failure of failures) this.failures.push(failure);
     // There may never be another flush to throw them.

@@ -10,6 +10,8 @@ import type { Item, LimitState, Reading } from "./types.js";
 
 /** Beyond this many, the oldest settlement is forgotten here. Its delivery goes on. */
 const TRACKED_MAX = 100_000;
+/** How long a settlement stays after the sender has given it up. Posting it later could undo an erasure. */
+const GIVEN_UP_AGE_MAX_MS = 10_000;
 
 export interface Settlement {
   /** As it was spent, with the mark of a reservation. */
@@ -17,16 +19,19 @@ export interface Settlement {
   readonly used: Reading;
 }
 
-/** A settlement that the sender has given up stays here, because its estimate still counts. */
+/** A settlement that the sender has given up stays here briefly, because its estimate still counts. */
 export class Settlements {
   /** The oldest is first. */
   readonly #byId = new Map<string, Settlement>();
   readonly #byTenant = new Map<string, Set<Settlement>>();
+  /** When each was given up. The oldest is first. */
+  readonly #givenUp = new Map<Settlement, number>();
   /** By tenant, the lists that collect settlements as they stop being pending. */
   readonly #watchers = new Map<string, Set<Settlement[]>>();
 
   add(settlement: Settlement): void {
     const { tenant, id } = settlement.used;
+    this.#forgetOld();
     this.#byId.set(id, settlement);
     this.#byTenant.set(tenant, (this.#byTenant.get(tenant) ?? new Set<Settlement>()).add(settlement));
     if (this.#byId.size <= TRACKED_MAX) return;
@@ -39,6 +44,7 @@ export class Settlements {
   }
 
   pending(tenant: string): Settlement[] {
+    this.#forgetOld();
     return [...(this.#byTenant.get(tenant) ?? [])];
   }
 
@@ -48,10 +54,25 @@ export class Settlements {
 
   /** Takes the items of a post that the service has answered. */
   acknowledge(items: readonly Item[]): void {
-    if (this.#byId.size === 0) return;
-    for (const { tenant, id, revision } of items.filter(isReading)) {
+    this.remove(this.#among(items));
+  }
+
+  giveUp(items: readonly Item[]): void {
+    for (const it of this.#among(items)) if (!this.#givenUp.has(it)) this.#givenUp.set(it, performance.now());
+  }
+
+  #among(items: readonly Item[]): Settlement[] {
+    if (this.#byId.size === 0) return [];
+    return items.filter(isReading).flatMap(({ tenant, id, revision }) => {
       const settlement = this.#byId.get(id);
-      if (settlement?.used.tenant === tenant && settlement.used.revision === revision) this.remove([settlement]);
+      return settlement?.used.tenant === tenant && settlement.used.revision === revision ? [settlement] : [];
+    });
+  }
+
+  #forgetOld(): void {
+    for (const [oldest, since] of this.#givenUp) {
+      if (performance.now() - since < GIVEN_UP_AGE_MAX_MS) return;
+      this.remove([oldest]);
     }
   }
 
@@ -62,6 +83,7 @@ export class Settlements {
   remove(settlements: readonly Settlement[]): void {
     for (const settlement of settlements) {
       const { tenant, id } = settlement.used;
+      this.#givenUp.delete(settlement);
       if (!this.#byId.delete(id)) continue;
       const others = this.#byTenant.get(tenant);
       others?.delete(settlement);

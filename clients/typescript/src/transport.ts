@@ -47,6 +47,8 @@ interface Failures {
   readonly once: boolean;
   readonly retryUntil: number;
   readonly errors: Map<Coordinator, RequestError>;
+  /** When each coordinator was last abandoned. */
+  readonly abandonedAt: Map<Coordinator, number>;
   /** These pauses delay only this request. */
   readonly pauses: Map<Coordinator, Pause>;
 }
@@ -54,7 +56,7 @@ interface Failures {
 /** Counts the requests that may have taken effect: all that were sent and did not get the service's own 4xx. */
 export interface Doubt {
   requests: number;
-  /** How many requests got a 4xx, even from a proxy. */
+  /** How many requests got a 4xx, even from a proxy. A refusal by a limit is an answer, and does not count. */
   rejections: number;
 }
 
@@ -134,7 +136,14 @@ export class Transport {
     if (body) headers["Content-Type"] = contentType;
     if (held.length > 0) headers["Headcount-After"] = held.join();
     const retryUntil = performance.now() + this.retryForMs;
-    const failures: Failures = { isSpend: path === "/spend", once, retryUntil, errors: new Map(), pauses: new Map() };
+    const failures: Failures = {
+      isSpend: path === "/spend",
+      once,
+      retryUntil,
+      errors: new Map(),
+      abandonedAt: new Map(),
+      pauses: new Map(),
+    };
     // A reopening takes minutes, and a repetition would report that the name was not erased.
     const mayAbandon = this.coordinators.length > 1 && field !== "reopened";
     let patienceMs = PATIENCE_MS;
@@ -161,6 +170,7 @@ export class Transport {
       if ("answer" in outcome) return outcome.answer;
       if (outcome.error.cause instanceof Abandoned) {
         patienceMs *= 2;
+        failures.abandonedAt.set(node, performance.now());
         const other = this.#alternative(failures, node);
         if (other) this.coordinators.unshift(...this.coordinators.splice(this.coordinators.indexOf(other), 1));
         continue;
@@ -190,12 +200,14 @@ export class Transport {
   }
 
   /** A coordinator that a request could ask at once, instead of waiting for `node`. */
-  #alternative({ once, retryUntil, errors, pauses }: Failures, node: Coordinator): Coordinator | undefined {
+  #alternative({ once, retryUntil, errors, abandonedAt, pauses }: Failures, node: Coordinator): Coordinator | undefined {
     const now = performance.now();
     const mayRetry = !once && now < retryUntil;
     return this.coordinators.find((other) => {
       const isPaused = Math.max(other.readyAt, pauses.get(other)?.readyAt ?? 0) > now;
-      return other !== node && !other.isSilent && !isPaused && (mayRetry || !errors.has(other));
+      // Without this, an urgent request would alternate between URLs that all drop packets.
+      const isTried = other.respondedAt < (abandonedAt.get(other) ?? 0);
+      return other !== node && !other.isSilent && !isPaused && !isTried && (mayRetry || !errors.has(other));
     });
   }
 
@@ -270,7 +282,10 @@ export class Transport {
       node.respondedAt = performance.now();
       const foreign = !String(answer?.type).startsWith(PROBLEM_PREFIX);
       if (!foreign && isClientError(status)) doubt.requests--;
-      if (answer && (response.ok || answer.type === LIMIT_EXCEEDED) && field in answer) return { answer };
+      if (answer && (response.ok || answer.type === LIMIT_EXCEEDED) && field in answer) {
+        if (isClientError(status)) doubt.rejections--;
+        return { answer };
+      }
       const invalid = path === "/spend" && !foreign ? answer?.errors?.[0] : undefined;
       const isBasic = foreign && status === 401 && BASIC_CHALLENGE.test(response.headers.get("WWW-Authenticate") ?? "");
       const detail = (invalid ?? answer)?.detail ?? "the response is not from Headcount";

@@ -330,8 +330,8 @@ export interface ReserveOptions {
   /** The time for the decision, with its retries. Then the call rejects with a `SpendError`. Default: 5,000. */
   deadlineMs?: number | undefined;
   /**
-   * Whether to serve and bill without a decision, unless an attempt got a 4xx other than a balance's 410, which the
-   * client follows. It needs `spool` or `keepTrying`.
+   * Whether to serve and bill without a decision, unless an attempt failed with a 4xx other than a balance's 410,
+   * which the client follows. It needs `spool` or `keepTrying`.
    */
   failOpen?: boolean | undefined;
   /** Cancels the reservation while it waits for the decision. A later abort has no effect. */

@@ -410,7 +410,7 @@ class Client(_Base):
             limits: 1 to 4 limits that the estimate must fit.
             dimensions: At most 7.
             deadline: Seconds to wait for a decision.
-            fail_open: Whether to serve and bill without a decision, unless an attempt got a 4xx other than a
+            fail_open: Whether to serve and bill without a decision, unless an attempt failed with a 4xx other than a
                 balance's 410, which the client follows. Needs a client with `spool` or `keep_trying`.
         """
         name = _bounded_tenant(tenant)

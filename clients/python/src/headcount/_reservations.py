@@ -23,7 +23,7 @@ from ._readings import DIMENSIONS_MAX, VALUE_CHARS_MAX, Amounts, amounts
 from ._sender import Sender
 from ._settlements import Settlement, could_fit
 from ._spends import Spend
-from ._transport import Json, Transport
+from ._transport import Json, Transport, is_rejection
 from ._types import Amount, DeadlineError, Dimension, Limit, LimitExceeded, RequestError, SpendError, SpendResult
 
 # The dimension by which a sweep finds open reservations.
@@ -167,7 +167,7 @@ class _Block:
         marked = {**dict(reading.dimensions), RESERVED: "true"}
         self._spend = Spend(transport, (tenant, self._call.id, time), dict(reading.values), marked, limits)
         self._estimate = reading._replace(dimensions=tuple(marked.items()))
-        self._was_entered = False
+        self._was_entered = self._was_post_rejected = False
 
     @contextlib.contextmanager
     def _opening(self) -> Iterator[Deadline]:
@@ -193,7 +193,7 @@ class _Block:
     def _serve_or_raise(self, error: SpendError) -> None:
         # The caller has no id to void, because the settlement replaces an estimate that may count.
         undecided = SpendError(error.args[0], error.time, False)
-        if not self._fail_open or self._spend.was_rejected:
+        if not self._fail_open or self._spend.was_rejected or self._was_post_rejected:
             raise undecided from error.__cause__
         self._transport.fail_open_warnings.warn(f"calls are served without checking their limits: {undecided}")
 
@@ -215,6 +215,7 @@ class _Block:
                 return
             if isinstance(error, SpendError):
                 raise
+            self._was_post_rejected = is_rejection(error) or is_rejection(error.__cause__)
             reason = RequestError(f"the estimate may fit once this client's settlements are delivered: {error}")
             raise SpendError(reason, self._call.time, False) from error
 

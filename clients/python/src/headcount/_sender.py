@@ -252,6 +252,7 @@ class Sender(ABC):
     def _give_up(self, failures: list[Failure], listed_max: float = math.inf) -> None:
         """Hand items to the next flush. They are logged too, because there may never be one."""
         if failures:
+            self._transport.settlements.give_up(failures)
             log(logging.ERROR, DeliveryError(failures), failures=failures)
             with self._lock:
                 if len(self._failures) < listed_max:

@@ -12,17 +12,20 @@ from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass
 from datetime import datetime
 from decimal import Context, Decimal, localcontext
+from time import monotonic
 from typing import TYPE_CHECKING, Any
 
 from ._readings import Amounts
 from ._times import instant
-from ._types import LimitState
+from ._types import Failure, LimitState
 
 if TYPE_CHECKING:
     from ._delivery import Row
 
 # Beyond this many, the oldest settlement is forgotten here. Its delivery goes on.
 TRACKED_MAX = 100_000
+# How long a settlement stays after the sender has given it up. Posting it later could undo an erasure of its tenant.
+GIVEN_UP_AGE_MAX_S = 10.0
 # More digits than any total has. The application's context may round, or trap.
 SUMS = Context(prec=100, Emin=-100, Emax=100, traps=[])
 
@@ -39,25 +42,42 @@ class Settlement:
 
 
 class Settlements:
-    """A settlement that the sender has given up stays here, because its estimate still counts."""
+    """A settlement that the sender has given up stays here briefly, because its estimate still counts."""
 
     def __init__(self) -> None:
         # Reentrant, so that a signal handler can close the client.
         self._lock = threading.RLock()
         self._by_age: OrderedDict[Settlement, None] = OrderedDict()
         self._by_tenant: dict[str, dict[str, Settlement]] = {}
+        # When each was given up. The oldest is first.
+        self._given_up: OrderedDict[Settlement, float] = OrderedDict()
         self._watchers: dict[str, dict[object, list[Settlement]]] = {}
 
     def add(self, settlement: Settlement) -> None:
         tenant, id, _ = settlement.row
         with self._lock:
+            self._forget_old()
             if self._by_tenant.setdefault(tenant, {}).setdefault(id, settlement) is settlement:
                 self._by_age[settlement] = None
             if len(self._by_age) > TRACKED_MAX:
                 self.remove([next(iter(self._by_age))])
 
+    def give_up(self, failures: Iterable[Failure]) -> None:
+        with self._lock:
+            for it in failures:
+                if it.reading and (settlement := self._by_tenant.get(it.item.tenant, {}).get(it.item.id)):
+                    self._given_up.setdefault(settlement, monotonic())
+
+    def _forget_old(self) -> None:
+        while self._given_up:
+            oldest, since = next(iter(self._given_up.items()))
+            if monotonic() - since < GIVEN_UP_AGE_MAX_S:
+                return
+            self.remove([oldest])
+
     def pending(self, tenant: str) -> list[Settlement]:
         with self._lock:
+            self._forget_old()
             return list(self._by_tenant.get(tenant, {}).values())
 
     def queued(self) -> list[Settlement]:
@@ -82,6 +102,7 @@ class Settlements:
     def remove(self, settlements: Iterable[Settlement]) -> None:
         with self._lock:
             for settlement in settlements:
+                self._given_up.pop(settlement, None)
                 if settlement not in self._by_age:
                     continue
                 tenant, id, _ = settlement.row

@@ -91,7 +91,6 @@ class Spend:
 
     def _accept(self, request: Json, answer: Json) -> SpendResult:
         is_refused = answer.get("type") == LIMIT_EXCEEDED
-        self._doubt.was_rejected |= is_refused
         try:
             with understood():
                 limits = [_state(it) for it in answer["limits"]]

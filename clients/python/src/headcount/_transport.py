@@ -54,7 +54,7 @@ class Doubt:
     """Whether a failed attempt of a request may have taken effect."""
 
     exists: bool = False
-    # Whether any attempt got a 4xx, which is no sign of an outage. The spend itself judges a 410, which it may follow.
+    # Whether any attempt failed with a 4xx, which is no sign of an outage. The spend judges a 410, which it may follow.
     was_rejected: bool = False
 
     def note(self, error: RequestError) -> None:
@@ -76,6 +76,8 @@ class _Failures:
         # The attempts that were not abandoned.
         self.attempts = 0
         self.errors: dict[int, RequestError] = {}
+        # When each coordinator was last abandoned.
+        self.abandoned_at: dict[int, float] = {}
         # These pauses delay only this request.
         self.pauses: list[tuple[float, RequestError | None]] = [(0, None)] * count
 
@@ -154,8 +156,7 @@ class Transport:
                         timed = self._timed(request, deadline)
                         outcome = pools[node].request(method, self.urls[node] + path, **timed)
             except Abandoned:
-                failures.patience_s *= 2
-                self._leave(node, self._alternative(failures, node))
+                self._abandon(failures, node)
                 continue
             except (httpx.RequestError, httpx.InvalidURL) as error:
                 outcome = error
@@ -195,8 +196,7 @@ class Transport:
                         timed = self._timed(request, deadline)
                         outcome = await pools[node].request(method, self.urls[node] + path, **timed)
             except Abandoned:
-                failures.patience_s *= 2
-                self._leave(node, self._alternative(failures, node))
+                self._abandon(failures, node)
                 continue
             except (httpx.RequestError, httpx.InvalidURL) as error:
                 outcome = error
@@ -287,9 +287,16 @@ class Transport:
         may_retry = not failures.once and now < failures.retry_until
         for other in self._not_silent(node):
             is_paused = max(failures.pauses[other][0], self._pauses[other][0]) > now
-            if not is_paused and (may_retry or other not in failures.errors):
+            # Without this, a request would alternate between URLs that all drop packets.
+            is_tried = self._health[other].responded_at < failures.abandoned_at.get(other, 0)
+            if not (is_paused or is_tried) and (may_retry or other not in failures.errors):
                 return other
         return None
+
+    def _abandon(self, failures: _Failures, node: int) -> None:
+        failures.patience_s *= 2
+        failures.abandoned_at[node] = time.monotonic()
+        self._leave(node, self._alternative(failures, node))
 
     def _leave(self, node: int, other: int | None) -> None:
         self._current = (node + 1) % len(self.urls) if other is None else other
