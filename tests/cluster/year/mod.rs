@@ -1,8 +1,9 @@
 //! More than a year of a service in fast-forward: continuous spends, and the routine jobs beside
 //! them.
 //!
-//! Invariant: the test asserts counts, never times.
+//! Invariant: the test asserts counts. The only time is the clients' deadline for a spend.
 
+mod backfill;
 mod spender;
 
 use std::collections::BTreeMap;
@@ -41,6 +42,8 @@ const LONG_LIMITS: u64 = 4;
 const MEMORY_BYTES: u64 = 4 << 20;
 /// What the program itself takes as users build it. A test build is much larger.
 const PROGRAM_BYTES: u64 = 14 << 20;
+/// What docs/operating/sizing.md adds for a long queue, and for the posts of one commit.
+const BACKFILL_BYTES: u64 = (64 + 112) << 20;
 
 fn program() -> PathBuf {
     let other = std::env::var_os(PROGRAM_VARIABLE);
@@ -75,6 +78,7 @@ struct Year {
     /// Each counter's scans in the present month, without those of its present process.
     scans: BTreeMap<&'static str, i64>,
     posts: u64,
+    memory_bytes_max: u64,
 }
 
 impl Year {
@@ -99,6 +103,7 @@ impl Year {
             dir,
             scans: BTreeMap::new(),
             posts: 0,
+            memory_bytes_max: memory_bytes_max(),
         }
     }
 
@@ -166,7 +171,7 @@ impl Year {
         assert!(totals <= MEMORY_BYTES / 3, "{counter}: {totals}");
         let peak = self.cluster.counter(counter).process.peak_anonymous_bytes();
         assert!(
-            PROGRAM_BYTES + peak <= memory_bytes_max(),
+            PROGRAM_BYTES + peak <= self.memory_bytes_max,
             "{counter}: {peak}"
         );
     }
@@ -226,6 +231,27 @@ impl Year {
         links.flow(Forwarding::Pass, Forwarding::Pass);
         let copies = self.metric(counter, "headcount_snapshots_ingested_total");
         assert_eq!(copies.await, 1);
+    }
+
+    /// Another tenant's backfill runs beside the spends of `day`, and none of those may fail.
+    async fn backfill(&mut self, day: Date) {
+        self.memory_bytes_max += BACKFILL_BYTES;
+        self.spender.spend_on(day).await;
+        self.spender.model().failures.clear();
+        let sent = backfill::send(&self.cluster.http, &self.url, day).await;
+        println!("{day}: a backfill of {} readings", sent.readings);
+        // The first spends of the next day need everything that the backfill has posted.
+        let next_day = day + 1.day();
+        self.spender.spend_on(next_day).await;
+        assert_eq!(self.spender.model().failures, [""; 0]);
+        let (tenant, from, to) = (backfill::TENANT, instant(day), instant(next_day));
+        for (measure, total) in [("count", sent.readings), ("sum", sent.tokens)] {
+            let query = format!("measure={measure}&from={from}&to={to}&consistency=strong");
+            let path = format!("/items/{tenant}/meters/tokens?{query}&timeout_ms=30000");
+            let answer = self.cluster.get(0, &path).await;
+            assert_eq!(answer.json["exact"], true, "{}", answer.text);
+            assert_eq!(answer.json["total"], total.to_string(), "{measure}");
+        }
     }
 
     async fn check_balances(self) {
@@ -299,6 +325,11 @@ async fn a_year_of_routine_jobs_refuses_no_spend_and_bills_every_reading() {
             _ => {}
         }
         year.check_scans(month(number)).await;
+    }
+    // In the month after the last closing, so that no closing has to copy these readings.
+    year.backfill(month(MONTHS) + 1.day()).await;
+    for counter in COUNTERS {
+        year.check_memory(counter).await;
     }
     year.check_balances().await;
 }

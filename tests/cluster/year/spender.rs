@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use jiff::ToSpan;
 use jiff::civil::Date;
@@ -23,6 +24,8 @@ pub const ZONE: &str = "Europe/Berlin";
 pub const CREDITS: i64 = 1_000_000;
 /// The spends of each tenant that a day lasts, at least.
 const DAILY_SPENDS_MIN: u64 = 2;
+/// How long the clients' `reserve` waits for a decision by default.
+const CLIENT_DEADLINE: Duration = Duration::from_secs(5);
 
 /// The start of a day.
 pub fn instant(day: Date) -> String {
@@ -36,6 +39,8 @@ pub struct Model {
     /// The admitted spends of each tenant.
     pub spends: BTreeMap<&'static str, i64>,
     pub refusals: Vec<String>,
+    /// The attempts that got no decision, or got one after [`CLIENT_DEADLINE`].
+    pub failures: Vec<String>,
 }
 
 impl Model {
@@ -64,7 +69,7 @@ impl Spender {
             for number in 0.. {
                 let Some(day) = *clock.borrow() else { return };
                 for tenant in TENANTS {
-                    let answer = decide(&http, &url, spend(tenant, number, day)).await;
+                    let answer = decide(&http, &url, spend(tenant, number, day), &kept).await;
                     let mut model = kept.lock();
                     if answer.status == 200 {
                         model.add(tenant, day, 5);
@@ -123,20 +128,28 @@ fn spend(tenant: &str, number: u64, day: Date) -> Value {
 }
 
 /// Resends a spend as the clients do: after a failure, and from the horizon after a 410.
-async fn decide(http: &Client, url: &str, mut spend: Value) -> ApiResponse {
-    let deadline = tokio::time::Instant::now() + wait::TEST_TIMEOUT;
+async fn decide(http: &Client, url: &str, mut spend: Value, model: &Mutex<Model>) -> ApiResponse {
+    let deadline = Instant::now() + wait::TEST_TIMEOUT;
     loop {
-        let seen = match ApiResponse::try_of(http.post(url).json(&spend)).await {
+        let sent = Instant::now();
+        let outcome = ApiResponse::try_of(http.post(url).json(&spend)).await;
+        let waited = sent.elapsed();
+        if waited > CLIENT_DEADLINE {
+            model.lock().failures.push(format!("waited {waited:.1?}"));
+        }
+        let seen = match outcome {
             Ok(answer) if answer.status == 410 => {
                 spend["limits"][0]["from"] = answer.json["expired_before"].clone();
                 answer.text
             }
             Ok(answer) if answer.status != 503 => return answer,
             failed => {
-                tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-                failed.map_or_else(|why| why.to_string(), |answer| answer.text)
+                let why = failed.map_or_else(|why| why.to_string(), |answer| answer.text);
+                model.lock().failures.push(why.clone());
+                tokio::time::sleep(Duration::from_millis(50)).await;
+                why
             }
         };
-        assert!(tokio::time::Instant::now() < deadline, "{seen}");
+        assert!(Instant::now() < deadline, "{seen}");
     }
 }
