@@ -10,4 +10,5 @@ pub(crate) mod runbooks;
 pub(crate) mod shares;
 pub(crate) mod spend_upgrade;
 pub(crate) mod status;
+pub(crate) mod three_machines;
 pub(crate) mod unready_backup;
