@@ -25,7 +25,9 @@ use headcount_auth::ClusterSecret;
 use headcount_cluster::partitions::Parts;
 use headcount_cluster::{Connect, CoordinatorNode, CoordinatorSettings};
 use headcount_coordinator::spend::Lock;
-use headcount_coordinator::{AdmissionLimits, Coordinator, CoordinatorOptions};
+use headcount_coordinator::{
+    AdmissionLimits, Coordinator, CoordinatorOptions, PartitionedCoordinator,
+};
 use headcount_http::{App, BodyLimits, HttpLimits, Routes};
 use headcount_log_amqp::{AmqpOptions, Announcement, QueueType, Role};
 use headcount_model::{BarrierEpochs, CounterName, Entropy, Epoch};
@@ -98,6 +100,7 @@ pub(crate) struct SimCluster {
     /// The host names of the broker's nodes, which share one state.
     pub hosts: Vec<String>,
     waiting_posts_max: usize,
+    post_inflation: u16,
     queue_type: QueueType,
     has_spends: bool,
     pub network: Network,
@@ -166,6 +169,7 @@ impl SimCluster {
             broker: broker.clone(),
             hosts: (1..=plan.broker_nodes).map(broker_host).collect(),
             waiting_posts_max: plan.waiting_posts_max,
+            post_inflation: plan.post_inflation,
             queue_type: plan.queue_type,
             has_spends: plan.has_spends,
             network: Network::default(),
@@ -376,7 +380,9 @@ impl SimCluster {
     }
 
     fn app(&self, node: &CoordinatorNode, from: usize, lock: Option<Arc<dyn Lock>>) -> App {
-        let app = App::new(node.coordinator.clone(), LIMITS, Box::new(String::new));
+        let coordinator = PartitionedCoordinator::from(node.coordinator.clone());
+        let coordinator = coordinator.with_inflated_posts(self.post_inflation);
+        let app = App::new(coordinator, LIMITS, Box::new(String::new));
         let Some(lock) = lock else {
             return app;
         };

@@ -20,7 +20,7 @@ use crate::world;
 const CRATES: [&str; 5] = ["cluster", "coordinator", "counter", "log-amqp", "store"];
 
 /// Rare branches that every report shows, each with the beginning of its message.
-const BRANCHES: [(&str, &str); 7] = [
+const BRANCHES: [(&str, &str); 9] = [
     ("catch-up", "catch-up finished"),
     ("torn tail", "erasing the remains of a torn record"),
     ("fork", "two coordinators share an epoch"),
@@ -28,6 +28,8 @@ const BRANCHES: [(&str, &str); 7] = [
     ("requirement dropped", "dropped a batch from the read"),
     ("hedged read", "another counter was queried for a read"),
     ("redelivery after commit", "batch was applied before"),
+    ("paced post", "a post waited for the counters"),
+    ("pacing suspended", "posts are not paced"),
 ];
 
 /// File and line of a message.

@@ -46,6 +46,9 @@ pub(crate) struct Plan {
     pub queue_type: QueueType,
     /// How many posts can wait at a coordinator.
     pub waiting_posts_max: usize,
+    /// How many times its size a post counts for pacing. Some dozen posts, or two or three, then
+    /// fill a window.
+    pub post_inflation: u16,
     /// Whether clients also post events and read usage. Set only by a flag, so that recorded seeds
     /// still reproduce.
     pub has_events: bool,
@@ -124,6 +127,7 @@ impl Plan {
                 _ => QueueType::Quorum,
             },
             waiting_posts_max: [2, 100][dice.below(2) as usize],
+            post_inflation: [1, 512, 4_096][dice.below(3) as usize],
             has_events: false,
             has_deletions: false,
             has_readings: false,
