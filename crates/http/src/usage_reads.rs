@@ -32,7 +32,7 @@ const SHARE_TOTALS_MAX: usize = 8;
 
 /// The corresponding limit for the questions of turns. One key usually spends for all tenants, and
 /// in a cluster each question takes a round trip.
-const SHARE_TURNS_MAX: usize = 32;
+const SHARE_TURNS_MAX: usize = 64;
 
 /// Maximum memory for the large reads of one share, in bytes. The global limit is twice as much.
 pub(crate) const SHARE_BYTES_MAX: usize = 64 << 20;

@@ -21,8 +21,8 @@ pub(crate) const MOMENT: Duration = Duration::from_millis(10);
 
 /// Maximum requests in flight that are answered at once: single items, lists of tenants, whole
 /// positions. Further ones wait for a permit. As many again may be answered after a
-/// [moment](MOMENT). One API key may run 72 reads, which must leave room for other keys.
-const LOOK_UPS_MAX: usize = 96;
+/// [moment](MOMENT). One API key may run 104 reads, which must leave room for other keys.
+const LOOK_UPS_MAX: usize = 128;
 
 /// Maximum requests in flight that wait for coverage; further ones wait for a permit. Each uses a
 /// connection.

@@ -45,8 +45,8 @@ pub struct LocalCounter<R> {
 pub type Disconnected = Arc<dyn Fn() -> Option<String> + Send + Sync>;
 
 /// Maximum concurrent reads of the disk, each on its own thread. Further reads wait for a permit.
-/// One API key may run 72 reads at a coordinator, which must leave room for other keys.
-const DISK_READS_MAX: usize = 96;
+/// One API key may run 104 reads at a coordinator, which must leave room for other keys.
+const DISK_READS_MAX: usize = 128;
 
 /// Timeout for a disk read permit. A waiting read prevents the removal of store files.
 const DISK_READ_TIMEOUT: Duration = Duration::from_secs(5);
