@@ -64,7 +64,7 @@ const RULES: [(&str, &str); 32] = [
         "storage cluster-all",
     ),
     (
-        "docs/guides/retention.md docs/cluster/rabbitmq.md",
+        "docs/guides/retention.md docs/cluster/rabbitmq.md docs/cluster/three-machines.md",
         "cluster-long",
     ),
     ("README.md packaging/ .github/", "unit packages"),
