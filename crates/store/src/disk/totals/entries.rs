@@ -9,7 +9,7 @@ use std::ops::Bound;
 
 use super::Request;
 use super::accounts::{Accounts, Evicted};
-use super::policy::Budget;
+use super::policy::{Budget, CommitCredit};
 use super::tenant::{Entry, Tenant};
 use crate::disk::chunk::record::StagedChange;
 use headcount_model::{MeterPageQuery, TenantName};
@@ -98,14 +98,17 @@ impl Entries {
         }
         let mut buffer = String::new();
         let of_tenants = changes.chunk_by(|one, next| one.id().0 == next.id().0);
-        for step in of_tenants.flat_map(|changes| changes.chunks(CHANGES_PER_STEP)) {
-            let (name, _) = step[0].id();
-            let has_grown = self.tenants.contains_key(name)
-                && self.edit(name, |tenant| tenant.add(step, &mut buffer));
-            if has_grown && self.bytes_with_evicted() > self.accounts.budget.bytes_max() {
-                // The memory limit cannot wait for the commit's end. Freeing costs less than the
-                // allocations that have led here.
-                drop(self.evict());
+        let full_credit = CommitCredit::new(of_tenants.clone().count());
+        for changes in of_tenants {
+            let ((name, _), mut credit) = (changes[0].id(), full_credit);
+            for step in changes.chunks(CHANGES_PER_STEP) {
+                let has_grown = self.tenants.contains_key(name)
+                    && self.edit(name, |tenant| tenant.add(step, &mut credit, &mut buffer));
+                if has_grown && self.bytes_with_evicted() > self.accounts.budget.bytes_max() {
+                    // The memory limit cannot wait for the commit's end. Freeing costs less than
+                    // the allocations that have led here.
+                    drop(self.evict());
+                }
             }
         }
     }
@@ -119,6 +122,13 @@ impl Entries {
             self.edit(&name.clone(), |tenant| tenant.evict_ranked(rank));
         }
         std::mem::take(&mut self.accounts.evicted)
+    }
+
+    /// The number of a tenant's tables that a line of this time updates.
+    #[cfg(test)]
+    pub(super) fn tables_updated_at(&self, name: &TenantName, time_ms: u64) -> usize {
+        let entries = self.tenants.get(name).into_iter().flatten();
+        (entries.filter(|entry| entry.total.is_updated_at(time_ms))).count()
     }
 
     /// Asserts the invariants of the accounts and of each tenant.

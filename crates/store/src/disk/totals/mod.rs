@@ -22,7 +22,7 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 
-use headcount_model::{Aggregate, LimitMeasure, MeterPageQuery, Scope};
+use headcount_model::{Aggregate, DIMENSIONS_MAX, LimitMeasure, MeterPageQuery, Scope};
 
 pub(crate) use self::permit::SeedingPermit;
 pub(crate) use self::running_total::{Scanned, TableSnapshot};
@@ -66,6 +66,12 @@ impl<'q> Request<'q> {
         }
     }
 
+    /// Whether the request may have a table. A filter with more names than a reading has dimensions
+    /// is of no practical use, and each line would pay for each name.
+    fn is_cacheable(&self) -> bool {
+        self.filter.len() <= DIMENSIONS_MAX
+    }
+
     /// `None` if no table can answer the query.
     pub(crate) fn of_page(query: &'q MeterPageQuery) -> Option<Self> {
         let [start, end] = query.boundaries_ms().try_into().ok()?;
@@ -76,13 +82,14 @@ impl<'q> Request<'q> {
             (Aggregate::Sum | Aggregate::Count, None, [by]) if query.filter.is_empty() => Some(by),
             _ => return None,
         };
-        (start < end).then_some(Self {
+        let request = Self {
             meter: &query.meter,
             filter: &query.filter,
             dimension,
             is_distinct: query.distinct.is_some(),
             period: start..end,
-        })
+        };
+        (start < end && request.is_cacheable()).then_some(request)
     }
 
     /// The filters that keys cannot serve, because distinct counts do not add up.

@@ -9,6 +9,8 @@
 //! 4. An overlapping period gets its table only after 8 scans.
 //! 5. An evicted large table is seeded again after one scan, and after up to 256 if it keeps being
 //!    evicted or never fits.
+//! 6. A commit that would exceed its [`CommitCredit`] drops the least recently read of the tables
+//!    that it updates.
 
 use std::ops::Range;
 
@@ -26,6 +28,32 @@ const RIVAL_READS_MAX: u32 = 128;
 const OVERLAPPING_SCANS: u32 = 8;
 /// The most scans between two attempts to seed a table.
 const BACKOFF_SCANS_MAX: u32 = 256;
+/// The [upkeep](super::running_total::RunningTotal::add) that each line of a commit may cause: as
+/// much as eight limits for each user, which about doubles the cost of the line.
+pub(super) const LINE_UPKEEP_MAX: u64 = 16;
+/// The further upkeep of a commit, about 30 ms. The commit's tenants share it.
+pub(super) const COMMIT_UPKEEP_MAX: u64 = 256 << 10;
+/// A tenant's least share of that. A few spends can then update all their tenant's tables, whatever
+/// else is in their commit.
+const TENANT_UPKEEP_MIN: u64 = 2 << 10;
+
+/// The upkeep that a tenant may still cause in a commit. All other tenants wait for that commit.
+#[derive(Clone, Copy)]
+pub(super) struct CommitCredit(u64);
+
+impl CommitCredit {
+    /// The credit of one of the commit's `tenants`.
+    pub(super) fn new(tenants: usize) -> Self {
+        Self(TENANT_UPKEEP_MIN.max(COMMIT_UPKEEP_MAX / tenants.max(1) as u64))
+    }
+
+    /// Pays for the upkeep of one line. Returns `false` if the credit was too small.
+    pub(super) fn pay(&mut self, upkeep: u64) -> bool {
+        let left = (self.0 + LINE_UPKEEP_MAX).checked_sub(upkeep);
+        self.0 = left.unwrap_or(0);
+        left.is_some()
+    }
+}
 
 /// The memory limits of a cache.
 #[derive(Clone, Copy)]
@@ -133,6 +161,10 @@ impl History {
         };
         let last_read = self.last_read;
         Rank { class, last_read }
+    }
+
+    pub(super) fn last_read(&self) -> u64 {
+        self.last_read
     }
 
     pub(super) fn is_read_since(&self, tick: u64) -> bool {

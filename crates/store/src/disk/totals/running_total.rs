@@ -227,17 +227,31 @@ impl RunningTotal {
         self.recent = (recent.len() > 0).then(|| Box::new(recent));
     }
 
-    /// Adds a committed line.
-    pub(super) fn add(&mut self, line: VersionParts<'_>, sign: i64, buffer: &mut String) {
-        let (of, time_ms) = (&self.subject, &line.time_ms);
-        let is_covered = self.table.is_some() && self.period.contains(time_ms);
+    /// Whether a line of this time belongs into the table, and whether into the move.
+    fn takes(&self, time_ms: u64) -> (bool, bool) {
+        let is_covered = self.table.is_some() && self.period.contains(&time_ms);
         let moving = self.moving.as_ref().filter(|to| to.read.strong_count() > 0);
-        let is_moved = moving.is_some_and(|to| to.target.contains(time_ms) != is_covered);
+        let is_moved = moving.is_some_and(|to| to.target.contains(&time_ms) != is_covered);
+        (is_covered, is_moved)
+    }
+
+    /// Whether a line of this time causes upkeep.
+    pub(super) fn is_updated_at(&self, time_ms: u64) -> bool {
+        self.takes(time_ms) != (false, false)
+    }
+
+    /// Adds a committed line. Returns the *upkeep*: how many meters and dimensions of the line were
+    /// looked up.
+    pub(super) fn add(&mut self, line: VersionParts<'_>, sign: i64, buffer: &mut String) -> u64 {
+        let (of, (is_covered, is_moved)) = (&self.subject, self.takes(line.time_ms));
+        if !is_covered && !is_moved {
+            return 0;
+        }
+        let Some(value) = line.value(&of.meter) else {
+            return 1;
+        };
         let text = |name: &String| Labels::of(line.labels).dimension(name);
-        if (is_covered || is_moved)
-            && let Some(value) = line.value(&of.meter)
-            && (of.filter.iter()).all(|(name, allowed)| allowed.contains(text(name)))
-        {
+        if (of.filter.iter()).all(|(name, allowed)| allowed.contains(text(name))) {
             let key = key_of(buffer, of.names.iter().map(text));
             let added = Totals::new(1, value).signed(sign);
             if let Some(to) = self.moving.as_mut().filter(|_| is_moved) {
@@ -248,6 +262,7 @@ impl RunningTotal {
                 (table.unwrap_or_else(|| self.recent.get_or_insert_default())).add(key, added);
             }
         }
+        (1 + of.names.len() + of.filter.len()) as u64
     }
 
     /// Completes the present move with what [its read](Self::is_moved_by) has scanned.

@@ -9,7 +9,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use super::accounts::{Accounts, Charge};
-use super::policy::{self, Budget, ENTRIES_MAX, History, RIVALS_MIN, Rank};
+use super::policy::{self, Budget, CommitCredit, ENTRIES_MAX, History, RIVALS_MIN, Rank};
 use super::running_total::{Rewrite, RunningTotal, Scanned};
 use super::table::Table;
 use super::{Request, TableSnapshot};
@@ -84,6 +84,10 @@ impl Tenant<'_> {
     ) -> Found {
         let (began, mut found) = (self.accounts.tick(), Found::default());
         for (number, request) in requests {
+            if !request.is_cacheable() {
+                found.misses += 1;
+                continue;
+            }
             let at = match self.nearest(&request) {
                 Some(at) if self.entries[at].history.is_read_since(began) => at,
                 Some(at) => self.read_again(at, &request),
@@ -145,16 +149,26 @@ impl Tenant<'_> {
     }
 
     /// Adds the lines of some changes, and returns whether a table has grown.
-    pub(super) fn add(&mut self, changes: &[StagedChange], buffer: &mut String) -> bool {
+    pub(super) fn add(
+        &mut self,
+        changes: &[StagedChange],
+        credit: &mut CommitCredit,
+        buffer: &mut String,
+    ) -> bool {
         let mut visited = 0;
         for change in changes {
             change.each_line(|line, sign| {
+                let mut upkeep = 0;
                 for (at, entry) in self.entries.iter_mut().enumerate() {
                     if entry.total.end_ms() <= line.time_ms {
                         break;
                     }
-                    entry.total.add(line, sign, buffer);
+                    upkeep += entry.total.add(line, sign, buffer);
                     visited = visited.max(at + 1);
+                }
+                if !credit.pay(upkeep) {
+                    self.drop_a_table_updated_at(line.time_ms);
+                    visited = self.entries.len();
                 }
             });
         }
@@ -162,11 +176,23 @@ impl Tenant<'_> {
         for entry in &mut self.entries[..visited] {
             entry.recharge(self.accounts);
         }
-        let has_grown = self.accounts.bytes() > bytes_before;
-        if has_grown {
+        let bytes = self.accounts.bytes();
+        if bytes != bytes_before {
             self.restore_invariant();
         }
-        has_grown
+        bytes > bytes_before
+    }
+
+    /// Drops the least recently read table that a line of this time updates. Its entry stays, and
+    /// the entry's next read seeds the table again.
+    #[cold]
+    fn drop_a_table_updated_at(&mut self, time_ms: u64) {
+        let updated = (self.entries.iter_mut()).filter(|entry| entry.total.is_updated_at(time_ms));
+        if let Some(entry) = updated.min_by_key(|entry| entry.history.last_read()) {
+            self.accounts.evicted.push(entry.total.take_table());
+        }
+        // An entry ends earlier without its move.
+        self.sort();
     }
 
     /// Begins to rewrite the tables that may have keys of cancelled lines.
@@ -281,6 +307,10 @@ impl Tenant<'_> {
                 None => self.evict(self.victim()),
             }
         }
+        self.sort();
+    }
+
+    fn sort(&mut self) {
         (self.entries).sort_by_key(|entry| Reverse(entry.total.end_ms()));
     }
 

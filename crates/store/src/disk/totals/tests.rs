@@ -8,6 +8,7 @@ use std::ops::Range;
 use super::entries::{EVICTIONS_MAX, Entries};
 use super::policy::Budget;
 use super::table::{Table, Totals};
+use super::tenant::Tenant;
 use super::{Request, Scanned, Seeding};
 use crate::disk::chunk::record::{FirstVersion, StagedChange};
 use crate::disk::sim_disk::Random;
@@ -93,7 +94,9 @@ impl Cache {
         self.entries.edit(&name(tenant), |tenant| {
             let mut found = tenant.read([(0, request.clone())], Seeding::AtOnce);
             let Some(snapshot) = found.snapshots.pop() else {
-                tenant.note_scan(&request);
+                if request.is_cacheable() {
+                    tenant.note_scan(&request);
+                }
                 return true;
             };
             let seed = snapshot.table.is_none().then(|| table_of(limit.users));
@@ -274,4 +277,56 @@ fn a_commit_stays_within_the_budget_and_spares_tables_in_use() {
         assert!(cache.entries.bytes_with_evicted() <= cache.budget.bytes_max());
     }
     assert!(!cache.scans(0, &quota));
+}
+
+#[test]
+fn a_large_commit_updates_only_the_most_recently_read_tables() {
+    let mut cache = Cache::new(64 << 20);
+    let limits = (0..64).map(|number| limit(&format!("m{number}"), ALWAYS, 1));
+    let limits: Vec<_> = limits.collect();
+    for tenant in [0, 1] {
+        (limits.iter()).for_each(|limit| _ = cache.scans(tenant, limit));
+    }
+    let updated = |cache: &Cache, tenant| cache.entries.tables_updated_at(&name(tenant), 0);
+    cache.entries.commit(&new_users(0, 0..1_000, 0));
+    assert_eq!(updated(&cache, 0), 64);
+    let mut changes = new_users(0, 1_000..10_000, 0);
+    changes.extend(new_users(1, 0..10, 0));
+    cache.entries.commit(&changes);
+    cache.entries.assert_consistent();
+    assert_eq!([0, 1].map(|tenant| updated(&cache, tenant)), [16, 64]);
+    assert!(!cache.scans(0, &limits[63]));
+    assert_eq!(cache.scans_in(3, 0, &limits[0]), 1);
+}
+
+#[test]
+fn a_filter_with_more_names_than_a_reading_has_gets_no_table() {
+    for (names, expected_scans) in [(8, 1), (9, 3)] {
+        let mut cache = Cache::new(1 << 20);
+        let mut wide = limit("calls", ALWAYS, 1);
+        let absent = (1..names).map(|number| (format!("d{number}"), [String::new()].into()));
+        wide.scope.filter.extend(absent);
+        assert_eq!(cache.scans_in(3, 0, &wide), expected_scans);
+    }
+}
+
+#[test]
+fn a_table_that_a_commit_drops_during_its_move_hides_no_line_from_the_others() {
+    let mut cache = Cache::new(64 << 20);
+    let snapshot = |cache: &mut Cache, limit: &Limit| {
+        let requests = [(0, Request::of_scope(&limit.scope))];
+        let read = |tenant: &mut Tenant<'_>| tenant.read(requests, Seeding::AtOnce);
+        cache.entries.edit(&name(0), read).snapshots.remove(0)
+    };
+    cache.scans(0, &limit("moved", 0..DAY_MS, 0));
+    let _moving = snapshot(&mut cache, &limit("moved", 0..DAY_MS + 3 * HOUR_MS, 0));
+    let period = 0..DAY_MS + 2 * HOUR_MS;
+    for number in 0..60 {
+        cache.scans(0, &limit(&format!("m{number}"), period.clone(), 0));
+    }
+    let calls = limit("calls", period, 0);
+    cache.scans(0, &calls);
+    (cache.entries).commit(&new_users(0, 0..7_000, DAY_MS + HOUR_MS));
+    let table = snapshot(&mut cache, &calls).table.expect("kept");
+    assert_eq!(table.all.count, 7_000);
 }
