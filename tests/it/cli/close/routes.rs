@@ -69,3 +69,20 @@ async fn an_id_has_the_same_answer_alone_and_among_others() {
     output(node.url(), "erase a --yes");
     assert_eq!(look_up(&ids).await.json["readings"][1]["erased"], true);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn repeating_an_id_with_many_meters_cannot_multiply_the_answer_without_limit() {
+    let node = Node::start(&[]);
+    let wide = (0..1_100).map(|number| {
+        let values = json!({format!("m{number}"): 1});
+        json!({"tenant": "a", "id": 0, "time": "2025-05-10T00:00:00Z", "values": values})
+    });
+    post(&node, "/readings", wide.collect()).await;
+    let look_up = async |times| {
+        let query = "&id=0".repeat(times);
+        node.get(&format!("/readings/by-id?tenant=a{query}")).await
+    };
+    let meters = &look_up(3).await.json["readings"][2]["meters"];
+    assert_eq!(meters.as_object().map(|all| all.len()), Some(1_100));
+    look_up(256).await.assert_problem(400, "invalid-parameter");
+}

@@ -2,7 +2,7 @@
 //!
 //! Invariant: both routes give the same answer for an id.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use axum::extract::State;
@@ -16,12 +16,18 @@ use crate::api::openapi_types::{
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
+use crate::json::SHORT_ROWS_MAX;
 use crate::request::grant::Grant;
 use crate::request::known::{ByIdParams, IDS, Param, ReadParams, TENANT};
 use crate::request::params::{PathParams, QueryParams, item_hash};
 use crate::response::Whole;
 use headcount_calendar::UtcTime;
-use headcount_model::{Decimal, ExpiredRevisions, MeterQuestion, Versions};
+use headcount_model::{Decimal, ExpiredRevisions, ItemHash, MeterAnswer, MeterQuestion, Versions};
+use headcount_runtime::workers::off_workers_if;
+
+/// The most meters that an answer lists for ids that its request repeats: about 10 MB of JSON. A
+/// store limits the size of different ids, but sees a repeated id once.
+const REPEATED_METERS_MAX: usize = 100_000;
 
 /// The version of a reading that counts in one meter.
 #[derive(Debug, Serialize, ToSchema)]
@@ -115,17 +121,23 @@ pub(crate) async fn get_reading(
         grant: &grant,
     };
     let read = reads.ask(question, options).await?;
-    let (versions, expired) = (&read.value.versions, read.value.expired.get(&hash));
-    let answer = ReadingAnswer {
-        tenant: &name,
-        id: &id,
-        voided: versions.is_void(),
-        meters: counting(versions),
-        expired,
-        erased: versions.is_empty() && expired.is_none() && app.is_erased(&name).await,
-        exact: read.exact,
-    };
-    app.large_answer(&grant, &answer)
+    let is_unknown = read.value.versions.is_empty() && !read.value.expired.contains_key(&hash);
+    let erased = is_unknown && app.is_erased(&name).await;
+    let is_long = are_long(meters_of(&read.value, hash, &read.value.versions));
+    // The closure also frees the versions.
+    off_workers_if(is_long, move || {
+        let read = read;
+        let answer = ReadingAnswer {
+            tenant: &name,
+            id: &id,
+            voided: read.value.versions.is_void(),
+            meters: counting(&read.value.versions),
+            expired: read.value.expired.get(&hash),
+            erased,
+            exact: read.exact,
+        };
+        app.large_answer(&grant, &answer)
+    })
 }
 
 /// Returns the effective values of several readings of one tenant.
@@ -169,31 +181,63 @@ pub(crate) async fn get_readings_by_id(
         grant: &grant,
     };
     let read = reads.ask(question, options).await?;
-    let (found, unknown) = (&read.value.by_id, Versions::default());
-    let erased = found.is_empty() && app.is_erased(&name).await;
-    let readings = params.all(IDS).zip(&hashes).map(|(id, hash)| {
-        let versions = found.get(hash).map_or(Some(&unknown), Option::as_ref)?;
-        Some(ReadingAnswer {
-            tenant: &name,
-            id,
-            voided: versions.is_void(),
-            meters: counting(versions),
-            expired: read.value.expired.get(hash),
-            erased,
-            exact: read.exact,
-        })
-    });
-    let too_large = || {
-        Problem::invalid_parameter(
-            "These readings are too large for one answer. Ask for fewer ids.",
-        )
-    };
-    let readings = readings.collect::<Option<_>>().ok_or_else(too_large)?;
-    app.large_answer(
-        &grant,
-        &ReadingsByIdAnswer {
-            readings,
-            exact: read.exact,
-        },
-    )
+    let erased = read.value.by_id.is_empty() && app.is_erased(&name).await;
+    let is_long = are_long(
+        hashes
+            .iter()
+            .flat_map(|hash| meters_by_id(&read.value, *hash)),
+    );
+    off_workers_if(is_long, move || {
+        let (read, unknown) = (read, Versions::default());
+        let readings = params.all(IDS).zip(&hashes).map(|(id, hash)| {
+            let found = read.value.by_id.get(hash);
+            let versions = found.map_or(Some(&unknown), Option::as_ref)?;
+            Some(ReadingAnswer {
+                tenant: &name,
+                id,
+                voided: versions.is_void(),
+                meters: counting(versions),
+                expired: read.value.expired.get(hash),
+                erased,
+                exact: read.exact,
+            })
+        });
+        let readings = repeats_fit(&read.value, &hashes).then(|| readings.collect());
+        let readings = readings.flatten().ok_or_else(too_large)?;
+        let exact = read.exact;
+        app.large_answer(&grant, &ReadingsByIdAnswer { readings, exact })
+    })
+}
+
+fn too_large() -> Problem {
+    Problem::invalid_parameter("These readings are too large for one answer. Ask for fewer ids.")
+}
+
+/// The meters that the answer about one id lists.
+fn meters_of<'a>(
+    found: &'a MeterAnswer,
+    hash: ItemHash,
+    versions: &'a Versions,
+) -> impl Iterator<Item = &'a str> {
+    let expired = found.expired.get(&hash).into_iter().flatten();
+    let counting = versions.counting().map(|(meter, _)| meter);
+    counting.chain(expired.map(|(meter, _)| meter.as_str()))
+}
+
+fn meters_by_id(found: &MeterAnswer, hash: ItemHash) -> impl Iterator<Item = &str> {
+    let versions = found.by_id.get(&hash).into_iter().flatten();
+    versions.flat_map(move |versions| meters_of(found, hash, versions))
+}
+
+/// Whether there are too many meters to serialize them on a worker.
+fn are_long<'a>(mut meters: impl Iterator<Item = &'a str>) -> bool {
+    meters.nth(SHORT_ROWS_MAX).is_some()
+}
+
+/// Whether the repetitions of ids in a request list at most [`REPEATED_METERS_MAX`] meters.
+fn repeats_fit(found: &MeterAnswer, hashes: &[ItemHash]) -> bool {
+    let mut seen = BTreeSet::new();
+    let repeats = hashes.iter().filter(|hash| !seen.insert(**hash));
+    let mut meters = repeats.flat_map(|hash| meters_by_id(found, *hash));
+    meters.nth(REPEATED_METERS_MAX).is_none()
 }
