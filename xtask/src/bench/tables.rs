@@ -306,9 +306,14 @@ mod tests {
         let results = Results::read(&root.join(REPORT).join(RESULTS)).expect("results");
         let plan = Plan::read().expect("a plan");
         for table in &plan.tables {
-            let figures = table.lines.iter().map(|line| line.of(&table.columns[0].1));
-            let (lacking, measured): (Vec<_>, Vec<_>) =
-                figures.partition(|of| results.series(of).is_empty());
+            // The first column's contender needs a figure, in any of its columns.
+            let is_measured = |line: &&Line| {
+                let contender = |of: &str| of.split(' ').next().map(str::to_owned);
+                let first = contender(&line.of(&table.columns[0].1));
+                let mut cells = table.columns.iter().map(|(_, key)| line.of(key));
+                cells.any(|of| contender(&of) == first && !results.series(&of).is_empty())
+            };
+            let (measured, lacking): (Vec<_>, Vec<_>) = table.lines.iter().partition(is_measured);
             // A new table stays empty until its first run.
             let is_whole = lacking.is_empty() || measured.is_empty();
             assert!(is_whole, "the run lacks {lacking:?}");
