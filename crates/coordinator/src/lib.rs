@@ -22,7 +22,7 @@ mod write;
 
 use std::sync::Arc;
 use std::time::Duration;
-pub use write::admission::{AdmissionLimits, LogState};
+pub use write::admission::{AdmissionLimits, LogState, Sender};
 
 use parking_lot::Mutex;
 
@@ -34,6 +34,7 @@ use membership::members::Members;
 use read::Reader;
 use repair::losses::Planned;
 use write::Writer;
+use write::admission::Origin;
 
 pub use membership::members::{CounterInfo, Moving, ReportedState};
 pub use membership::neighbours::{Neighbour, NeighbourRole, SILENCE_MAX};
@@ -276,7 +277,9 @@ impl Coordinator {
     /// unknown outcome.
     pub async fn write(&self, items: GroupedItems) -> Result<Receipt, WriteError> {
         let writer = &self.inner.writer;
-        writer.write(items, writer.options.accept_timeout).await
+        writer
+            .write(Origin::Unknown, items, writer.options.accept_timeout)
+            .await
     }
 
     /// How the items of the cluster are partitioned. A token names only these partitions.

@@ -121,7 +121,8 @@ impl AccessKey {
                 .iter()
                 .any(|prefix| tenant.starts_with(prefix))
         };
-        !self.is_restricted() || is_named() || has_prefix()
+        // A key has far fewer prefixes than it may have tenants.
+        !self.is_restricted() || has_prefix() || is_named()
     }
 
     /// Validates the name, the scopes and the tenant restrictions.

@@ -29,6 +29,10 @@ use probe::{LastCommits, PROBE_WAIT, probe};
 /// a client's settlements, does not wait for a backfill.
 const SMALL_BYTES_MAX: u64 = 16 << 10;
 
+/// How far a post that goes first is ahead in the order of waiting posts. It exceeds the time that
+/// is allowed for the size of any post.
+const HEAD_START: Duration = Duration::from_secs(3_600);
+
 /// The last confirmed sequence of each partition.
 type LogEnd = Arc<[Sequence]>;
 
@@ -55,6 +59,8 @@ struct Lane {
 pub(crate) struct Paced<'p> {
     lane: &'p Arc<Lane>,
     bytes: u64,
+    /// Whether the post overtakes those of the senders that have caused the backlog.
+    pub goes_first: bool,
 }
 
 /// A post's bytes in the backlog. Dropping this withdraws a waiting post, or ends its append.
@@ -93,7 +99,11 @@ impl Pacer {
         let bytes = items.iter().map(gathered_bytes).sum::<usize>() as u64 * self.inflation;
         let is_small = bytes <= SMALL_BYTES_MAX;
         let lane = if is_small { &self.small } else { &self.large };
-        Some(Paced { lane, bytes })
+        Some(Paced {
+            lane,
+            bytes,
+            goes_first: false,
+        })
     }
 }
 
@@ -108,9 +118,18 @@ impl Paced<'_> {
         timeout: Duration,
         append: impl FnOnce(Duration) -> F,
     ) -> Result<T, E> {
-        let Self { lane, bytes } = self;
+        let Self {
+            lane,
+            bytes,
+            goes_first,
+        } = self;
         let began = Instant::now();
-        let due = began + backlog::slowest_time(bytes);
+        let behind = if goes_first {
+            Duration::ZERO
+        } else {
+            HEAD_START
+        };
+        let due = began + backlog::slowest_time(bytes) + behind;
         let deadline = began + backlog::wait_max(bytes, timeout);
         if may_hold {
             let _entry = lane.wait_for_room(bytes, due, deadline).await;

@@ -20,11 +20,12 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use futures_util::future::{join_all, select_all};
-use tokio::sync::Semaphore;
+use parking_lot::Mutex;
 
 use crate::membership::erased::KnownErased;
 use crate::pacing::Pacer;
-use crate::{Coordinator, CounterInfo, Fatal, LogState};
+use crate::write::admission::Admission;
+use crate::{AdmissionLimits, Coordinator, CounterInfo, Fatal, LogState};
 use headcount_model::{Partition, Partitioning};
 use headcount_runtime::supervisor::UnaskedEnd;
 use headcount_telemetry as telemetry;
@@ -36,8 +37,8 @@ pub struct PartitionedCoordinator {
     partitioning: Partitioning,
     /// Indexed by partition; never empty.
     parts: Arc<[Coordinator]>,
-    /// One permit per post that waits to become durable, however many partitions it touches.
-    permits: Arc<Semaphore>,
+    /// Counts each post that waits to become durable once, however many partitions it touches.
+    overall: Arc<Mutex<Admission>>,
     /// Coalesces concurrent count reads into shared queries.
     rounds: Arc<Rounds>,
     erased: Arc<KnownErased>,
@@ -45,10 +46,12 @@ pub struct PartitionedCoordinator {
     pacer: Option<Pacer>,
 }
 
-/// A semaphore with as many permits as one partition's limit of waiting posts.
-fn permits(part: &Coordinator) -> Arc<Semaphore> {
-    let posts_max = part.inner.writer.options.admission.waiting_posts_max;
-    Arc::new(Semaphore::new(posts_max.min(Semaphore::MAX_PERMITS)))
+/// An admission with one partition's limit of waiting posts. The partitions limit the bytes.
+fn overall(part: &Coordinator) -> Arc<Mutex<Admission>> {
+    Arc::new(Mutex::new(Admission::new(AdmissionLimits {
+        waiting_bytes_max: usize::MAX,
+        ..part.inner.writer.options.admission
+    })))
 }
 
 /// Merges the partitions' caches of erased tenants into one shared cache.
@@ -91,7 +94,7 @@ impl PartitionedCoordinator {
     fn of(partitioning: Partitioning, parts: Arc<[Coordinator]>) -> Self {
         Self {
             partitioning,
-            permits: permits(&parts[0]),
+            overall: overall(&parts[0]),
             erased: share_erased(&parts),
             pacer: Pacer::of(&parts),
             parts,

@@ -10,8 +10,8 @@ use futures_util::future::join_all;
 
 use super::PartitionedCoordinator;
 use crate::pacing::{Paced, Pacer};
-use crate::write::admission::Ticket;
-use crate::{Receipt, WriteError};
+use crate::write::admission::{Origin, Ticket};
+use crate::{Receipt, Sender, WriteError};
 use headcount_log::wire::{VERSION_EXTENDED, version_to_agree};
 use headcount_model::{Epoch, GroupedItems, Misses, Partition, Token, TokenEntries};
 use headcount_telemetry as telemetry;
@@ -32,12 +32,32 @@ impl PartitionedCoordinator {
     /// [`WriteError`] distinguishes a rejection, after which none of the items is counted, from an
     /// unknown outcome.
     pub fn write(&self, items: GroupedItems) -> impl Future<Output = Result<Receipt, WriteError>> {
-        self.write_within(items, self.accept_timeout(), self.pacer.as_ref())
+        self.write_within(
+            Origin::Unknown,
+            items,
+            self.accept_timeout(),
+            self.pacer.as_ref(),
+        )
+    }
+
+    /// Like [`Self::write`], within the share of `sender`: its posts cannot use up the limits on
+    /// waiting posts, and other senders' posts do not queue behind all of them.
+    ///
+    /// # Errors
+    /// As for [`Self::write`].
+    pub fn write_from(
+        &self,
+        sender: Sender,
+        items: GroupedItems,
+    ) -> impl Future<Output = Result<Receipt, WriteError>> {
+        let origin = Origin::Request(sender);
+        self.write_within(origin, items, self.accept_timeout(), self.pacer.as_ref())
     }
 
     /// Like [`Self::write`], without pacing.
     pub(super) async fn write_at_once(&self, items: GroupedItems) -> Result<Receipt, WriteError> {
-        self.write_within(items, self.accept_timeout(), None).await
+        self.write_within(Origin::Unknown, items, self.accept_timeout(), None)
+            .await
     }
 
     fn accept_timeout(&self) -> Duration {
@@ -50,11 +70,26 @@ impl PartitionedCoordinator {
     /// # Errors
     /// Any [`WriteError`] but `TimedOut`.
     pub async fn write_without_timeout(&self, items: GroupedItems) -> Result<Receipt, WriteError> {
-        self.write_within(items, Duration::MAX, None).await
+        self.write_turn(None, items).await
+    }
+
+    /// Like [`Self::write_without_timeout`], for a turn of spends. The items count towards the
+    /// share of `sender`, but are not rejected for exceeding it.
+    ///
+    /// # Errors
+    /// Any [`WriteError`] but `TimedOut`.
+    pub fn write_turn(
+        &self,
+        sender: Option<Sender>,
+        items: GroupedItems,
+    ) -> impl Future<Output = Result<Receipt, WriteError>> {
+        let origin = sender.map_or(Origin::Unknown, Origin::Turn);
+        self.write_within(origin, items, Duration::MAX, None)
     }
 
     async fn write_within(
         &self,
+        origin: Origin,
         mut items: GroupedItems,
         timeout: Duration,
         pacer: Option<&Pacer>,
@@ -73,51 +108,46 @@ impl PartitionedCoordinator {
         }
         if let Some(paced) = pacer.and_then(|pacer| pacer.paced(&items)) {
             // Boxed, because it would enlarge the future of every post.
-            return Box::pin(self.write_paced(items, paced, timeout)).await;
+            return Box::pin(self.write_paced(origin, items, paced, timeout)).await;
         }
         if !self.is_partitioned() || items.is_empty() {
             let writer = &self.part(Partition(0)).inner.writer;
-            return writer.write(items, timeout).await;
+            return writer.write(origin, items, timeout).await;
         }
-        let admitted = self.admit(items).inspect_err(count_rejected)?;
+        let admitted = self.admit(origin, items).inspect_err(count_rejected)?;
         self.append(admitted, timeout).await
     }
 
     async fn write_paced(
         &self,
+        origin: Origin,
         items: GroupedItems,
-        paced: Paced<'_>,
+        mut paced: Paced<'_>,
         timeout: Duration,
     ) -> Result<Receipt, WriteError> {
-        let admitted = self.admit(items).inspect_err(count_rejected)?;
+        let admitted = self.admit(origin, items).inspect_err(count_rejected)?;
+        let tickets = || admitted.iter().map(|share| &share.ticket);
         // Waiting posts must not use up the limits, or other posts and spends would be rejected.
-        let posts_max = self.parts[0]
-            .inner
-            .writer
-            .options
-            .admission
-            .waiting_posts_max;
-        let may_hold = self.permits.available_permits() >= posts_max / 2
-            && admitted.iter().all(|share| share.ticket.leaves_half());
+        let may_hold = tickets().all(Ticket::leaves_half);
+        paced.goes_first = tickets().any(Ticket::is_of_minor_sender);
         let append = |timeout| self.append(admitted, timeout);
         paced.append(may_hold, timeout, append).await
     }
 
     /// Admits a post in all partitions, or in none. Otherwise, each time a client retried a partly
     /// rejected post, the other partitions would append their items again.
-    fn admit(&self, items: GroupedItems) -> Result<Vec<AdmittedShare>, WriteError> {
-        let permit = Arc::clone(&self.permits).try_acquire_owned();
-        let permit = Arc::new(permit.map_err(|_| WriteError::Overloaded)?);
+    fn admit(&self, origin: Origin, items: GroupedItems) -> Result<Vec<AdmittedShare>, WriteError> {
+        let overall = Arc::new(Ticket::new(&self.overall, origin, 0)?);
         let shares = match self.partitioning.only() {
             Some(only) => vec![(only, items)],
             None => items.split(self.partitioning),
         };
         let admitted = shares.into_iter().map(|(partition, items)| {
-            let ticket = self.part(partition).inner.writer.admit(&items)?;
+            let ticket = self.part(partition).inner.writer.admit(origin, &items)?;
             Ok(AdmittedShare {
                 partition,
                 items,
-                ticket: ticket.with_permit(&permit),
+                ticket: ticket.with_overall(&overall),
             })
         });
         admitted.collect()

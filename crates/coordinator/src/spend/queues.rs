@@ -22,8 +22,8 @@ use super::limit::Spend;
 use super::lock::{Cluster, Holder, Lock};
 use super::outbound::Outbound;
 use super::turn::{self, Backend, Decided, SpendError};
-use crate::write::admission::Ticket;
-use crate::{PartitionedCoordinator, WriteError};
+use crate::write::admission::{Origin, Ticket};
+use crate::{PartitionedCoordinator, Sender, WriteError};
 use headcount_model::{TenantName, Token};
 
 /// The most spends of one tenant that wait for a turn.
@@ -138,7 +138,8 @@ impl<B: Backend> Spends<B> {
             return Err(SpendError::not_holder());
         }
         let bytes = spend.bytes();
-        let (ticket, timeout) = admit(coordinator, &spend, bytes).map_err(SpendError::Write)?;
+        let (ticket, timeout) =
+            admit(coordinator, backend.sender(), &spend, bytes).map_err(SpendError::Write)?;
         let (done, decided) = oneshot::channel();
         self.enqueue(Waiting {
             spend,
@@ -279,6 +280,7 @@ impl<B: Backend> Spends<B> {
 /// Counts a spend of `bytes` as a waiting post. Also returns how long the spend may wait.
 pub(super) fn admit(
     coordinator: &PartitionedCoordinator,
+    sender: Option<Sender>,
     spend: &Spend,
     bytes: usize,
 ) -> Result<(Ticket, Duration), WriteError> {
@@ -286,7 +288,8 @@ pub(super) fn admit(
     // Each partition has a share of the limits on waiting posts.
     let part = &parts[usize::from(spend.hash.0[0]) % parts.len()];
     let writer = &part.inner.writer;
-    let ticket = Ticket::new(writer.admission()?, bytes)?;
+    let origin = sender.map_or(Origin::Unknown, Origin::Request);
+    let ticket = Ticket::new(writer.admission()?, origin, bytes)?;
     Ok((ticket, writer.options.accept_timeout))
 }
 

@@ -51,7 +51,7 @@ impl<B: Backend> Spends<B> {
             let place = self.outbound.enter(spend.tenant(), bytes);
             let place = place.map_err(SpendError::Write)?;
             let (_ticket, timeout) =
-                admit(coordinator, &spend, bytes).map_err(SpendError::Write)?;
+                admit(coordinator, backend.sender(), &spend, bytes).map_err(SpendError::Write)?;
             let Ok(_in_flight) = timeout_at(began + timeout, place.in_flight.acquire()).await
             else {
                 return Err(SpendError::Write(WriteError::Overloaded));

@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, HashSet};
 
 use super::decide::{Decision, State};
 use super::limit::{Spend, scope_bytes};
-use crate::{Read, ReadError, Receipt, WriteError};
+use crate::{Read, ReadError, Receipt, Sender, WriteError};
 use headcount_model::{GroupName, GroupedItems, MeterAnswer, MeterQuestion, TenantItems, Token};
 use headcount_rpc::messages::Verdict;
 
@@ -29,6 +29,11 @@ pub trait Backend: Send + Sync + 'static {
     /// count one read.
     fn is_partitioned(&self) -> bool {
         false
+    }
+
+    /// Whose share of the limits on waiting posts the caller's spend uses, if anybody's.
+    fn sender(&self) -> Option<Sender> {
+        None
     }
 
     /// Makes readings durable. Must not return while an append may still succeed, except with

@@ -14,6 +14,7 @@ mod reads;
 mod repair;
 mod scans;
 mod scripted;
+mod senders;
 mod spends;
 
 use std::sync::Arc;

@@ -1,7 +1,8 @@
 //! Group commit for one partition: while one batch is made durable, the next one gathers. Clients
 //! that were just answered are often about to post again, so the batcher yields once before it
 //! closes the next batch. In a cluster, an idle batcher also yields after its first payload
-//! (docs/adr/0014-a-turn-before-a-batch.md).
+//! (docs/adr/0014-a-turn-before-a-batch.md). After a full batch, the waiting posts are ordered by a
+//! [`FairQueue`], so that no sender waits for another's backlog.
 //!
 //! Invariant: one batch is in flight. Sequences are 1, 2, 3… without gaps: if the log rejects a
 //! batch, no counter receives it, and the next batch gets its sequence. The items of a post are in
@@ -18,6 +19,7 @@ use metrics::Histogram;
 use tokio::sync::{mpsc, oneshot};
 
 use super::admission::Ticket;
+use super::fair_queue::FairQueue;
 use crate::shutdown::Shutdown;
 use crate::{CoordinatorOptions, WriteError};
 use headcount_log::{AppendError, Log, batch_bytes, parts, tenant_bytes};
@@ -171,6 +173,10 @@ impl Gathering {
         }
     }
 
+    fn is_full(&self) -> bool {
+        self.posts > 0 && self.bytes >= self.bytes_max
+    }
+
     /// Adds `payload` if it fits, and returns whether it did. The first payload always fits,
     /// because posts are not split here.
     fn take(&mut self, payload: &Payload) -> bool {
@@ -197,7 +203,9 @@ async fn run(
     batch_bytes_max: usize,
     mut receiver: mpsc::Receiver<PendingPayload>,
 ) -> Ended {
+    // The payload that did not fit. It begins the next batch, or smaller ones could starve it.
     let mut carried = None;
+    let mut overflow = FairQueue::new();
     let mut posts = Vec::new();
     let is_behind_broker = !appender.log.tells_new();
     loop {
@@ -226,7 +234,10 @@ async fn run(
                 carried = Some(waiting);
                 break;
             }
-            next = receiver.try_recv().ok();
+            if gathering.is_full() {
+                break;
+            }
+            next = overflow.pop().or_else(|| receiver.try_recv().ok());
         }
         let should_yield = posts.len() >= YIELD_POSTS_MIN;
         if !posts.is_empty() && !appender.append(&mut posts).await {
@@ -234,6 +245,14 @@ async fn run(
         }
         if should_yield {
             tokio::task::yield_now().await;
+        }
+        if carried.is_some() || gathering.is_full() {
+            while let Ok(waiting) = receiver.try_recv() {
+                let ticket = waiting.ticket.as_deref();
+                let sender = ticket.and_then(Ticket::sender);
+                overflow.push(sender, ticket.map_or(0, Ticket::bytes), waiting);
+            }
+            carried = carried.or_else(|| overflow.pop());
         }
     }
 }

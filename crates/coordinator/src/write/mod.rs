@@ -6,6 +6,7 @@
 pub(crate) mod admission;
 pub(crate) mod barriers;
 pub(crate) mod batcher;
+mod fair_queue;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use thiserror::Error;
 
 use crate::CoordinatorOptions;
 use crate::shutdown::Shutdown;
-use admission::{Admission, Ticket, waiting_bytes};
+use admission::{Admission, Origin, Ticket, waiting_bytes};
 pub(crate) use barriers::Barrier;
 use barriers::Barriers;
 use batcher::{Batcher, Durable, Payload};
@@ -235,6 +236,7 @@ impl Writer {
 
     pub(crate) async fn write(
         &self,
+        origin: Origin,
         items: GroupedItems,
         timeout: Duration,
     ) -> Result<Receipt, WriteError> {
@@ -247,14 +249,15 @@ impl Writer {
                 misses: Misses::default(),
             });
         }
-        let admitted = self.admit(&items);
+        let admitted = self.admit(origin, &items);
         self.write_admitted(items, admitted, timeout).await
     }
 
     /// Admits or rejects `items`, which must not be empty.
-    pub(super) fn admit(&self, items: &GroupedItems) -> Result<Ticket, WriteError> {
+    pub(super) fn admit(&self, origin: Origin, items: &GroupedItems) -> Result<Ticket, WriteError> {
         let bytes = items.iter().map(waiting_bytes).sum();
-        self.admission().and_then(|to| Ticket::new(to, bytes))
+        self.admission()
+            .and_then(|to| Ticket::new(to, origin, bytes))
     }
 
     /// Makes admitted items durable, and records the outcome in the metrics.

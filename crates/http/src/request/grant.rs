@@ -4,7 +4,9 @@
 //! its route. Handlers check the tenants that a request names. A refusal does not depend on whether
 //! a tenant exists.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -16,10 +18,18 @@ use super::headers::{bearer, has_basic, page_place, session_keys, sign_in_key};
 use super::params::tenant;
 use crate::body::memory_budget::{Client, network};
 use crate::error::{Code, Problem};
+use headcount_coordinator::Sender;
 use headcount_keys::{AccessKey, ActiveKey, Keys, Scope};
 use headcount_model::{CheckedTenant, TenantName};
 use headcount_runtime::clock::now_ms;
 use headcount_telemetry as telemetry;
+
+/// A key's list of tenants is short enough to be searched for every group of a post up to this
+/// length.
+const SHORT_LIST_MAX: usize = 16;
+
+/// For how many groups of a post a longer list is searched, before it is sorted.
+const SEARCHES_MAX: usize = 64;
 
 /// What a route requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -148,6 +158,21 @@ impl Grant {
         of_key.unwrap_or_else(of_address)
     }
 
+    /// Whose share of the waiting posts and of `GET /flagged` the request uses. As for bodies,
+    /// that is the key, or else the address.
+    pub(crate) fn sender(&self) -> Sender {
+        if let Some(name) = &self.forwarded_key {
+            return Sender::new(BuildHasherDefault::<DefaultHasher>::new().hash_one(name));
+        }
+        // The ids of the socket and of IPv4 addresses are IPv6 networks that are never assigned.
+        Sender::new(match self.client() {
+            Client::Key(hash) => hash.first_chunk().copied().map_or(0, u64::from_le_bytes),
+            Client::Address(IpAddr::V6(network)) => (network.to_bits() >> 64) as u64,
+            Client::Address(IpAddr::V4(address)) => (1 << 32) | u64::from(address.to_bits()),
+            Client::Socket | Client::Trusted => 1,
+        })
+    }
+
     /// The key of the request; none if the service needs no keys.
     pub(crate) fn key(&self) -> Option<&AccessKey> {
         self.key.as_deref().map(|key| &**key)
@@ -209,12 +234,21 @@ impl Grant {
     /// Checks that the request may access all of these tenants.
     pub(crate) fn check_all<'t>(
         &self,
-        mut tenants: impl Iterator<Item = CheckedTenant<'t>>,
+        tenants: impl Iterator<Item = CheckedTenant<'t>>,
     ) -> Result<(), Problem> {
-        match self.restricted() {
-            None => Ok(()),
-            Some(_) => tenants.try_for_each(|name| self.check(name.as_str())),
-        }
+        let Some(key) = self.restricted() else {
+            return Ok(());
+        };
+        let mut sorted = BTreeSet::new();
+        tenants.enumerate().try_for_each(|(at, name)| {
+            if at == SEARCHES_MAX && key.tenants.len() > SHORT_LIST_MAX {
+                sorted.extend(key.tenants.iter().map(TenantName::as_str));
+            }
+            if sorted.contains(name.as_str()) {
+                return Ok(());
+            }
+            self.check(name.as_str())
+        })
     }
 
     fn check(&self, name: &str) -> Result<(), Problem> {

@@ -118,7 +118,10 @@ pub(crate) async fn void_one(
         return Err(ParseError::Invalid(vec![error]).into());
     }
     grant.take_items(1)?;
-    let written = app.coordinator.write(vec![void].into()).await;
+    let written = app
+        .coordinator
+        .write_from(grant.sender(), vec![void].into())
+        .await;
     let receipt = written.inspect_err(|error| {
         if error.is_rejection() {
             grant.give_back(1);

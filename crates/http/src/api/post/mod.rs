@@ -410,7 +410,7 @@ impl<'a> Post<'a> {
             self.findings.doubtful = ByReason::default();
             self.voids = Some(Voids::of(&groups));
         }
-        let written = app.coordinator.write(groups).await;
+        let written = app.coordinator.write_from(grant.sender(), groups).await;
         let receipt = written.inspect_err(|error| {
             if error.is_rejection() {
                 grant.give_back(items.count);

@@ -10,7 +10,7 @@ use crate::app::KeyBackend;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
 use headcount_coordinator::spend::Backend;
-use headcount_coordinator::{Consistency, Read, ReadOptions, Receipt, WriteError};
+use headcount_coordinator::{Consistency, Read, ReadOptions, Receipt, Sender, WriteError};
 use headcount_model::{GroupedItems, MeterAnswer, MeterQuestion};
 
 /// How long a read waits for an exact answer.
@@ -43,7 +43,11 @@ impl Backend for KeyBackend {
         self.app.coordinator.partitioning().count() > 1
     }
 
+    fn sender(&self) -> Option<Sender> {
+        Some(self.grant.sender())
+    }
+
     async fn write(&self, items: GroupedItems) -> Result<Receipt, WriteError> {
-        self.app.coordinator.write_without_timeout(items).await
+        self.app.coordinator.write_turn(self.sender(), items).await
     }
 }
