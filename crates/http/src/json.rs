@@ -2,6 +2,7 @@
 //!
 //! Invariant: here a Tokio worker serializes at most [`SHORT_JSON_BYTES_MAX`] of a response.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use bytes::Bytes;
@@ -21,6 +22,12 @@ pub(crate) fn rows_of_tenant(cells: &TenantCells) -> usize {
 /// Whether a page is too large to be processed on a worker.
 pub(crate) fn is_long(page: &MeterPage) -> bool {
     page.tenants.values().map(rows_of_tenant).sum::<usize>() > SHORT_ROWS_MAX
+}
+
+/// Whether there are too many names of meters and dimensions to process or free them on a worker.
+pub(crate) fn has_many_names(names: &BTreeMap<String, BTreeSet<String>>) -> bool {
+    names.len() > SHORT_ROWS_MAX
+        || names.values().map(BTreeSet::len).sum::<usize>() > SHORT_ROWS_MAX
 }
 
 /// Serializes a response. Serialization of the API's types never fails, so the empty fallback is

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::PartitionedCoordinator;
+use crate::read::combine::has_many_names;
 use crate::{Combine, Consistency, Read, ReadError, ReadOptions};
 use headcount_model::{
     DISTINCT_PAIRS_MAX, Decimal, Growth, ItemHash, MeterAnswer, MeterQuestion, Partition,
@@ -20,6 +21,7 @@ use headcount_model::{
 use headcount_rpc::{
     ContainsQuery, CountsQuery, ListQuery, MeterQuery, ReplicaQuery, Scanned, UsageQuery,
 };
+use headcount_runtime::workers::off_workers_if;
 
 /// Delay before retrying a read whose answer included a partly erased tenant.
 const ERASURE_PAUSE: Duration = Duration::from_millis(50);
@@ -210,7 +212,8 @@ impl Divide for MeterQuery {
     }
 
     fn sum(&self, answers: Vec<MeterAnswer>) -> MeterAnswer {
-        MeterAnswer::sum(answers, &self.question)
+        let is_long = has_many_names(answers.iter());
+        off_workers_if(is_long, || MeterAnswer::sum(answers, &self.question))
     }
 }
 

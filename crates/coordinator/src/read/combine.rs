@@ -13,6 +13,7 @@ use headcount_model::{
 use headcount_rpc::{
     Answer, ContainsQuery, CountsQuery, ListQuery, Listing, MeterQuery, Query, Scanned, UsageQuery,
 };
+use headcount_runtime::workers::off_workers_if;
 
 /// The answers to a read, in order of arrival.
 pub struct Selection<T> {
@@ -205,9 +206,22 @@ impl Combine for MeterQuery {
     fn combine_owned(&self, mut selection: Selection<MeterAnswer>) -> MeterAnswer {
         match &mut selection.answers[..] {
             [only] => std::mem::take(&mut only.value),
-            _ => self.combine(&selection),
+            answers => {
+                let is_long = has_many_names(answers.iter().map(|answer| &answer.value));
+                // The closure also frees the answers.
+                off_workers_if(is_long, move || self.combine(&selection))
+            }
         }
     }
+}
+
+/// Whether copying, merging or freeing the names in `answers` takes too long for a worker.
+pub(crate) fn has_many_names<'a>(answers: impl Iterator<Item = &'a MeterAnswer>) -> bool {
+    /// A worker copies and frees this many names in about 0.1 ms.
+    const SHORT_NAMES_MAX: usize = 1_024;
+    let meters = answers.flat_map(|answer| &answer.names);
+    let mut names = meters.flat_map(|(meter, dimensions)| [meter].into_iter().chain(dimensions));
+    names.nth(SHORT_NAMES_MAX).is_some()
 }
 
 fn counts_in<'l>(list: &'l Listing, name: &TenantName) -> Option<&'l PartitionCounts> {

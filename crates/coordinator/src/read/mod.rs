@@ -6,7 +6,7 @@
 //! answers of one coordinator never go backwards.
 
 mod cold_epochs;
-mod combine;
+pub(crate) mod combine;
 mod fanout;
 mod hedging;
 pub(crate) mod metrics;

@@ -12,7 +12,7 @@ pub(crate) mod served;
 
 use std::sync::Arc;
 
-use axum::body::Body;
+use axum::body::{Body, HttpBody};
 use axum::extract::State;
 use axum::http::{HeaderMap, Method, header};
 use axum::response::{IntoResponse, Response};
@@ -49,6 +49,7 @@ use headcount_rpc::{
     ReplicaQuery, Status, UsageQuery,
 };
 use headcount_runtime::supervisor::Supervisor;
+use headcount_runtime::workers::{SHORT_JSON_BYTES_MAX, off_workers_if};
 use read_group::post_group;
 use served::ServedCounters;
 
@@ -221,7 +222,14 @@ where
     let answer = asked.query.ask(&*counter, &asked.requirement);
     match caller.unless_gone(answer).await? {
         Err(QueryError::Expired(expired_before)) => Ok(message(&Expired { expired_before })),
-        answer => Ok(message(&answer?)),
+        answer => {
+            let answer = answer?;
+            let response = message(&answer);
+            // Freeing a large answer takes milliseconds too.
+            let is_long = response.body().size_hint().lower() > SHORT_JSON_BYTES_MAX as u64;
+            off_workers_if(is_long, || drop(answer));
+            Ok(response)
+        }
     }
 }
 

@@ -19,7 +19,7 @@ use super::{CounterApp, limit_wait};
 use crate::body::message::{message, receive};
 use crate::connection::caller::Caller;
 use crate::error::Problem;
-use crate::json::{SHORT_ROWS_MAX, is_long};
+use crate::json::{SHORT_ROWS_MAX, has_many_names, is_long};
 use headcount_rpc::messages::{GroupPart, GroupedQuery, Message, Outcome, ReadGroup};
 use headcount_rpc::{Answer, CountsQuery, ListQuery, MeterQuery, QueryError, ReplicaQuery};
 use headcount_runtime::workers::off_workers_if;
@@ -66,7 +66,9 @@ impl Grouped for MeterQuery {
     const EXTENSION_MAX: Duration = Duration::from_secs(1);
 
     fn is_long(answer: &Self::Value) -> bool {
-        is_long(&answer.page) || answer.list.entries.len() > SHORT_ROWS_MAX
+        is_long(&answer.page)
+            || answer.list.entries.len() > SHORT_ROWS_MAX
+            || has_many_names(&answer.names)
     }
 }
 

@@ -20,7 +20,7 @@ use crate::api::openapi_types::{ExpiredPeriod, KeyProblems, ReadProblems, Tenant
 use crate::app::App;
 use crate::connection::caller::Caller;
 use crate::error::Problem;
-use crate::json::{SHORT_ROWS_MAX, is_long, rows_of_tenant};
+use crate::json::{SHORT_ROWS_MAX, has_many_names, is_long, rows_of_tenant};
 use crate::request::grant::Grant;
 use crate::request::known::{self, AllMetersParams, MeterReadParams, ReadParams, RunParams};
 use crate::request::meter_query::{self, Ranked, TENANTS_MAX, page_of};
@@ -461,16 +461,18 @@ pub(crate) async fn get_meters(
         grant: &grant,
     };
     let read = reads.ask(question, options).await?;
-    let meters = read.value.names.into_iter();
-    let answer = MetersAnswer {
-        tenant: &name,
-        meters: meters
-            .map(|(meter, dimensions)| MeterNames { meter, dimensions })
-            .collect(),
-        truncated: read.value.has_more_names,
-        exact: read.exact,
-    };
-    app.large_answer(&grant, &answer)
+    off_workers_if(has_many_names(&read.value.names), || {
+        let meters = read.value.names.into_iter();
+        let answer = MetersAnswer {
+            tenant: &name,
+            meters: meters
+                .map(|(meter, dimensions)| MeterNames { meter, dimensions })
+                .collect(),
+            truncated: read.value.has_more_names,
+            exact: read.exact,
+        };
+        app.large_answer(&grant, &answer)
+    })
 }
 
 /// Lists the meters that any tenant has, with the names of their dimensions.
@@ -502,15 +504,17 @@ pub(crate) async fn get_all_meters(
     let read = reads
         .ask(MeterQuestion::NamesIn(spans(&grant, prefix)), options)
         .await?;
-    let meters = read.value.names.into_iter();
-    let answer = AllMetersAnswer {
-        meters: meters
-            .map(|(meter, dimensions)| MeterNames { meter, dimensions })
-            .collect(),
-        truncated: read.value.has_more_names,
-        exact: read.exact,
-    };
-    app.large_answer(&grant, &answer)
+    off_workers_if(has_many_names(&read.value.names), || {
+        let meters = read.value.names.into_iter();
+        let answer = AllMetersAnswer {
+            meters: meters
+                .map(|(meter, dimensions)| MeterNames { meter, dimensions })
+                .collect(),
+            truncated: read.value.has_more_names,
+            exact: read.exact,
+        };
+        app.large_answer(&grant, &answer)
+    })
 }
 
 #[cfg(test)]
