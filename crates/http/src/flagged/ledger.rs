@@ -1,7 +1,7 @@
 //! Counts the last day's flagged items by reason, tenant and key, and rate-limits their log lines.
 //!
-//! Invariant: the ledger is bounded, but counts every item: once it is full, new entries omit the
-//! tenant. The caller passes in the time.
+//! Invariant: the ledger is bounded, but counts every item: once it is full, the sender with the
+//! most entries loses the tenant of one. The caller passes in the time.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -9,13 +9,15 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use headcount_coordinator::Sender;
 use headcount_keys::{AccessKey, Scope};
 use headcount_parse::Reason;
 
 /// How long an entry is kept after its last post.
 const RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Once the ledger has this many entries, new entries omit the tenant.
+/// The most entries that name a tenant. Besides, each key has at most one for each outcome and
+/// reason.
 const ENTRIES_MAX: usize = 1_000;
 
 /// The interval at which the same outcome and reason are logged.
@@ -134,10 +136,19 @@ impl Viewer<'_> {
     }
 }
 
+struct Entry {
+    count: FlaggedCount,
+    /// The time of the last post.
+    last: Instant,
+    /// Who caused the entry; `None` if it names no tenant.
+    owner: Option<Sender>,
+}
+
 #[derive(Default)]
 pub(super) struct Ledger {
-    /// The count of each subject, with the time of its last post.
-    entries: BTreeMap<Subject, (FlaggedCount, Instant)>,
+    entries: BTreeMap<Subject, Entry>,
+    /// The number of entries of each owner.
+    owned: BTreeMap<Sender, usize>,
     /// The counts that are not logged yet, with the time of the last log line.
     lines: BTreeMap<(Outcome, Reason), (FlaggedCount, Option<Instant>)>,
     /// When expired entries were last removed.
@@ -148,43 +159,98 @@ impl Ledger {
     /// Adds a tally. If a log line is due, returns the total since the previous line.
     pub(super) fn add(
         &mut self,
+        sender: Sender,
         mut subject: Subject,
         tally: &FlaggedCount,
         now: Instant,
     ) -> Option<FlaggedCount> {
         let is_due = |last: Option<Instant>| last.is_none_or(|last| now - last >= LOG_INTERVAL);
         if is_due(self.swept) {
-            self.entries.retain(|_, (_, last)| now - *last < RETENTION);
-            self.swept = Some(now);
+            self.sweep(now);
         }
-        if self.entries.len() >= ENTRIES_MAX && !self.entries.contains_key(&subject) {
+        let is_new = subject.tenant.is_some() && !self.entries.contains_key(&subject);
+        if is_new && !self.claim_entry(sender) {
             subject.tenant = None;
         }
         let (unlogged, logged) = self
             .lines
             .entry((subject.outcome, subject.reason))
             .or_default();
-        let (sum, last) = self
-            .entries
-            .entry(subject)
-            .or_insert((FlaggedCount::default(), now));
-        sum.add(tally);
-        *last = now;
         unlogged.add(tally);
-        is_due(*logged).then(|| {
+        let line = is_due(*logged).then(|| {
             *logged = Some(now);
             std::mem::take(unlogged)
-        })
+        });
+        let owner = subject.tenant.is_some().then_some(sender);
+        self.count(subject, owner, tally, now);
+        line
+    }
+
+    fn count(
+        &mut self,
+        subject: Subject,
+        owner: Option<Sender>,
+        tally: &FlaggedCount,
+        at: Instant,
+    ) {
+        let entry = self.entries.entry(subject).or_insert(Entry {
+            count: FlaggedCount::default(),
+            last: at,
+            owner,
+        });
+        entry.count.add(tally);
+        entry.last = entry.last.max(at);
+    }
+
+    /// Removes the expired entries.
+    fn sweep(&mut self, now: Instant) {
+        self.entries.retain(|_, entry| now - entry.last < RETENTION);
+        self.owned.clear();
+        for owner in self.entries.values().filter_map(|entry| entry.owner) {
+            *self.owned.entry(owner).or_default() += 1;
+        }
+        self.swept = Some(now);
+    }
+
+    /// Returns whether `sender` gets a further entry with a tenant. In a full ledger, it takes the
+    /// place of the oldest entry of the sender that has the most, if that has at least two more.
+    fn claim_entry(&mut self, sender: Sender) -> bool {
+        if self.owned.values().sum::<usize>() >= ENTRIES_MAX {
+            let own = self.owned.get(&sender).copied().unwrap_or(0);
+            let most = self.owned.iter_mut().max_by_key(|(_, count)| **count);
+            let Some((&heaviest, count)) = most.filter(|(_, count)| **count > own + 1) else {
+                return false;
+            };
+            *count -= 1;
+            self.omit_oldest_tenant(heaviest);
+        }
+        *self.owned.entry(sender).or_default() += 1;
+        true
+    }
+
+    /// Moves the count of the oldest entry of `owner` to an entry without a tenant.
+    fn omit_oldest_tenant(&mut self, owner: Sender) {
+        let owned = self
+            .entries
+            .iter()
+            .filter(|(_, entry)| entry.owner == Some(owner));
+        let oldest = owned.min_by_key(|(_, entry)| entry.last);
+        if let Some(subject) = oldest.map(|(subject, _)| subject.clone())
+            && let Some(Entry { count, last, .. }) = self.entries.remove(&subject)
+        {
+            let tenant = None;
+            self.count(Subject { tenant, ..subject }, None, &count, last);
+        }
     }
 
     /// The rows that `viewer` may see: the worst outcome first, then the most recent.
     pub(super) fn rows(&self, viewer: Viewer<'_>, now: Instant) -> Vec<Row> {
         let mut merged = BTreeMap::new();
-        for (subject, (tally, last)) in &self.entries {
+        for (subject, Entry { count, last, .. }) in &self.entries {
             if let (Some(tenant), true) = (viewer.sees(subject), now - *last < RETENTION) {
                 let of = (subject.outcome, subject.reason, tenant);
                 let (sum, latest) = merged.entry(of).or_insert((FlaggedCount::default(), *last));
-                sum.add(tally);
+                sum.add(count);
                 *latest = (*latest).max(*last);
             }
         }
@@ -211,13 +277,28 @@ mod tests {
     use super::*;
 
     fn add(ledger: &mut Ledger, tenant: &str, items: u64, now: Instant) -> Option<u64> {
+        add_from(1, ledger, tenant, items, now)
+    }
+
+    fn add_from(
+        sender: u64,
+        ledger: &mut Ledger,
+        tenant: &str,
+        items: u64,
+        now: Instant,
+    ) -> Option<u64> {
         let subject = Subject {
             outcome: Outcome::LeftOut,
             reason: Reason::TIME,
             tenant: Some(tenant.to_owned()),
             key: None,
         };
-        let due = ledger.add(subject, &FlaggedCount::of_items(items, None), now);
+        let due = ledger.add(
+            Sender::new(sender),
+            subject,
+            &FlaggedCount::of_items(items, None),
+            now,
+        );
         due.map(|count| count.items)
     }
 
@@ -229,6 +310,29 @@ mod tests {
             [at(0), at(1), at(59), at(60)],
             [Some(3), None, None, Some(9)]
         );
+    }
+
+    #[test]
+    fn a_full_ledger_is_shared_among_its_senders() {
+        let (mut ledger, start) = (Ledger::default(), Instant::now());
+        let posts = [
+            (1, 0..10),
+            (2, 0..1_100),
+            (1, 10..20),
+            (3, 0..1_100),
+            (2, 2_000..2_100),
+        ];
+        for (round, (sender, tenants)) in (0..).zip(posts) {
+            for tenant in tenants {
+                let (tenant, now) = (format!("{sender}-{tenant}"), start + round * LOG_INTERVAL);
+                add_from(sender, &mut ledger, &tenant, 1, now);
+            }
+        }
+        let rows = ledger.rows(Viewer(None), start + 5 * LOG_INTERVAL);
+        let tenants = || rows.iter().filter_map(|row| row.tenant.as_deref());
+        let named = |sender| tenants().filter(|name| name.starts_with(sender)).count();
+        assert_eq!(['1', '2', '3'].map(named), [20, 490, 490]);
+        assert_eq!(rows.iter().map(|row| row.items).sum::<u64>(), 2_320);
     }
 
     #[test]

@@ -183,7 +183,10 @@ impl Flagged {
             tenant: tenant.map(str::to_owned),
             key: key.map(str::to_owned),
         };
-        let due = self.0.lock().add(subject, &tally, Instant::now());
+        let due = self
+            .0
+            .lock()
+            .add(grant.sender(), subject, &tally, Instant::now());
         if let Some(FlaggedCount {
             items,
             posts,
