@@ -105,6 +105,49 @@ async fn the_scope_delete_is_audited_and_limited_to_its_tenants() {
 }
 
 #[tokio::test]
+async fn an_invalid_item_does_not_tell_whether_a_foreign_tenant_is_erased() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let data_dir = dir.path().join("data");
+    let admin = add(&data_dir, "admin", &["--scope=admin"]);
+    let us = add(
+        &data_dir,
+        "us",
+        &["--scope=delete", "--scope=write", "--prefix=us-"],
+    );
+    let node = Node::start_in(&data_dir, &[]);
+    let erase = async |path| {
+        let erased = ApiResponse::of(node.request(Method::DELETE, path).bearer_auth(&admin)).await;
+        assert_eq!(erased.status, 200);
+    };
+    let responses = async || {
+        let time = "2025-05-14T09:00:00Z";
+        let body = json!([("us-1", "1"), ("eu-1", "")].map(|(tenant, id)| {
+            json!({"tenant": tenant, "id": id, "time": time, "values": {"n": 1}})
+        }));
+        let mut texts = Vec::new();
+        for path in [
+            "/items",
+            "/events",
+            "/readings",
+            "/voids",
+            "/readings/voids",
+        ] {
+            let request = node.request(Method::POST, &format!("{path}?partial=true"));
+            let text = ApiResponse::of(request.bearer_auth(&us).json(&body))
+                .await
+                .text;
+            assert_eq!(text.matches("tenant-erased").count(), 1, "{text}");
+            texts.push(text);
+        }
+        texts
+    };
+    erase("/tenants/us-1").await;
+    let before = responses().await;
+    erase("/tenants/eu-1").await;
+    assert_eq!(responses().await, before);
+}
+
+#[tokio::test]
 async fn deletions_are_audited_without_keys_and_without_ids() {
     let audit = tempfile::NamedTempFile::new().expect("a file");
     let path = audit.path().display().to_string();

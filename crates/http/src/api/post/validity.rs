@@ -1,7 +1,7 @@
 //! Applies `partial` and the check for erased tenants while a post is parsed.
 //!
-//! Invariant: a request learns which tenants are erased only if it may access every tenant in its
-//! body. A body without an erased tenant is parsed once, and costs at most one lookup per group.
+//! Invariant: no response depends on whether a tenant that the key may not access is erased. A body
+//! without an erased tenant is parsed once, and costs at most one lookup per group.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::app::App;
 use crate::body::memory_budget::BodyPermit;
 use crate::error::Problem;
 use crate::request::grant::Grant;
-use headcount_model::ErasedTenants;
+use headcount_model::{ErasedTenants, TenantName};
 use headcount_parse::{Findings, Invalid, Items, Rules};
 
 /// The rules of one post.
@@ -57,7 +57,20 @@ impl Validity {
         if !groups().any(|group| erased.hides(group)) {
             return parsed;
         }
-        grant.check_all(groups().map(|group| group.tenant()))?;
+        if grant
+            .check_all(groups().map(|group| group.tenant()))
+            .is_err()
+        {
+            // The caller rejects the post exactly as it does without an erased tenant.
+            return parsed;
+        }
+        // Invalid items are in no group, so their tenants were not checked against the key.
+        let accessible: Option<ErasedTenants> = grant.restricted().map(|_| {
+            let hidden = groups().filter(|group| erased.hides(group));
+            hidden
+                .filter_map(|group| TenantName::new(group.tenant().as_str()).ok())
+                .collect()
+        });
         drop(parsed);
         // Reuse the memory that the first pass reserved for its errors.
         let mut has_room = |bytes: usize| {
@@ -67,7 +80,7 @@ impl Validity {
         };
         parse(Rules {
             invalid: self.invalid(&mut has_room),
-            erased: Some(erased),
+            erased: Some(accessible.as_ref().unwrap_or(erased)),
             findings: Some(findings),
         })
     }
