@@ -29,6 +29,9 @@ pub use format::charge::Charge;
 pub use format::manifest::{Manifest, Period, Tenants};
 pub use format::totals::Total;
 pub use schedule::plan::Request;
+// This serves the program's other commands, and may change in any release.
+#[doc(hidden)]
+pub use format::totals::escape_lookalikes;
 
 /// Reads bytes as each format of a closing, for the fuzz target.
 #[doc(hidden)]

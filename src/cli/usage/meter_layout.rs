@@ -3,10 +3,12 @@
 //! Invariant: a tenant is written once, even if its groups span pages. Names and dimensions are
 //! escaped; amounts are not, so that negative amounts stay numbers.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::mem;
 
+use headcount_books::escape_lookalikes;
 use headcount_client::{MeterBucket, MeterGroup, MeterPage, MeterUsage};
 use headcount_model::Decimal;
 use serde::Serialize;
@@ -225,12 +227,13 @@ impl<'a> MeterLayout<'a> {
             .args
             .by
             .iter()
-            .map(|name| dimension(name).unwrap_or_default());
+            .map(|name| escape_lookalikes(dimension(name).unwrap_or_default()));
         let names = [tenant, self.meter, &self.args.measure]
+            .map(Cow::from)
             .into_iter()
             .skip(self.first_column())
             .chain(dimensions);
-        let names = Vec::from_iter(names.map(|name| output.csv_field(name))).join(",");
+        let names = Vec::from_iter(names.map(|name| output.csv_field(&name))).join(",");
         let of = self.args.of.as_deref();
         let of = of.map_or_else(String::new, |name| format!(",{}", output.csv_field(name)));
         let mut text = String::new();

@@ -1,7 +1,9 @@
 //! `totals.ndjson` and `totals.csv`: what a closing bills.
 //!
-//! Invariant: the CSV is made from the NDJSON, so the two have the same rows.
+//! Invariant: the CSV is made from the NDJSON, so the two have the same rows. Different texts get
+//! different fields.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
@@ -58,6 +60,36 @@ pub(crate) fn read_range(
     Ok(lines.map(|json| Ok(serde_json::from_str(&json?)?)))
 }
 
+/// Whether `text`, after a backslash, reads as the escape of a control character or a backslash.
+fn completes_escape(text: &str) -> bool {
+    let is_digit = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
+    let digits = text.strip_prefix("u00").and_then(|rest| rest.get(..2));
+    let digits = digits.filter(|digits| digits.bytes().all(is_digit));
+    let code = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
+    code.is_some_and(|code| code == b'\\' || char::from(code).is_control())
+}
+
+/// Prepares a dimension's text for [`csv_field`], which writes a newline as `\u000a`. A backslash
+/// that would read as such an escape becomes `\u005c`, and all others stay. Names and ids have no
+/// control characters, so they need none of this.
+#[must_use]
+pub fn escape_lookalikes(text: &str) -> Cow<'_, str> {
+    if !text.contains("\\u00") {
+        return text.into();
+    }
+    let mut pieces = text.split('\\');
+    let mut escaped = pieces.next().unwrap_or_default().to_owned();
+    for piece in pieces {
+        let backslash = if completes_escape(piece) {
+            "\\u005c"
+        } else {
+            "\\"
+        };
+        escaped.extend([backslash, piece]);
+    }
+    escaped.into()
+}
+
 /// Converts an NDJSON file of totals to CSV, with a column for each dimension in `by` and for any
 /// other dimension that an adjustment has.
 pub(crate) fn write_csv(ndjson: &Path, by: &[String], csv: &mut impl Write) -> io::Result<()> {
@@ -78,9 +110,10 @@ pub(crate) fn write_csv(ndjson: &Path, by: &[String], csv: &mut impl Write) -> i
     for total in read(ndjson)? {
         let total = total?;
         let text = |name| total.dimensions.get(name)?.as_deref();
-        let texts = names.iter().map(|name| text(name).unwrap_or_default());
-        for text in [&*total.tenant, &total.meter].into_iter().chain(texts) {
-            write!(csv, "{},", csv_field(text))?;
+        let texts = (names.iter()).map(|name| escape_lookalikes(text(name).unwrap_or_default()));
+        let leading = [&*total.tenant, &total.meter].map(Cow::from);
+        for text in leading.into_iter().chain(texts) {
+            write!(csv, "{},", csv_field(&text))?;
         }
         let (from, to, value) = (total.from, total.to, total.value);
         let period_total = total.period_total.unwrap_or_default();
@@ -91,4 +124,32 @@ pub(crate) fn write_csv(ndjson: &Path, by: &[String], csv: &mut impl Write) -> i
         )?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn different_texts_get_different_cells() {
+        let pieces = [
+            "", "\\", "\n", "\u{85}", "u000a", "u005c", "u0085", "u00", "'", "=", " ", "\"",
+        ];
+        let mut cells = BTreeMap::new();
+        for number in 0..pieces.len().pow(4) {
+            let piece = |place| pieces[number / pieces.len().pow(place) % pieces.len()];
+            let text = String::from_iter((0..4).map(piece));
+            let field = csv_field(&escape_lookalikes(&text)).into_owned();
+            let quoted = (field.strip_prefix('"')).and_then(|rest| rest.strip_suffix('"'));
+            let cell = quoted.map_or_else(|| field.clone(), |text| text.replace("\"\"", "\""));
+            assert_eq!(*cells.entry(cell).or_insert_with(|| text.clone()), text);
+        }
+    }
+
+    #[test]
+    fn ordinary_backslashes_stay() {
+        for text in [r"C:\users\u001", r"\\a\n\", r"\u00e9", r"\u000A", r"\u00é"] {
+            assert_eq!(escape_lookalikes(text), text);
+        }
+    }
 }
