@@ -23,16 +23,17 @@ use tokio::sync::Semaphore;
 
 use crate::bill::accounts::{self, Account, Accounts, Balances};
 use crate::checks::omissions::Omissions;
-use crate::checks::{meter_checks, neighbours};
+use crate::checks::{meter_checks, neighbours, unbilled};
 use crate::compare::survey::{Survey, Task};
 use crate::compare::tenant::{Outcome, Run, Tenant};
 use crate::error::{At, Error, LOSSES_MAX, NO_BILLED_METER};
 use crate::folder::{self, Closing, Unfinished};
 use crate::format::manifest::Manifest;
+use crate::names::Names;
 use crate::schedule::expiry;
 use crate::schedule::periods::Periods;
 use crate::schedule::plan::{Plan, Request};
-use crate::service::{Names, PARALLEL_MAX, Service};
+use crate::service::{PARALLEL_MAX, Service};
 
 /// How many tenants may be buffered while an earlier, large tenant is still being closed.
 const AHEAD_MAX: usize = 64;
@@ -149,16 +150,20 @@ async fn survey(
     new: &Manifest,
     periods: &Periods,
     options: &Options,
+    horizon: Option<Timestamp>,
     on_event: &OnEvent,
 ) -> Result<(Survey, Names), Error> {
     on_event(Event::Stage("comparing digests"));
     let survey = Survey::read(service, &new.tenants, periods).await?;
-    let names = service.names(&new.tenants, survey.tenants.keys()).await?;
+    let since = horizon.unwrap_or(Timestamp::UNIX_EPOCH);
+    let mut names = Names::read(service, &new.tenants, survey.tenants.keys(), since).await?;
+    unbilled::divide_if_crowded(service, new, &mut names).await?;
+    meter_checks::confirm_billed(service, periods, &mut names).await?;
     let warnings = [
         meter_checks::check_names(service, &new.tenants, periods, &names).await?,
         meter_checks::added(periods),
         meter_checks::ignored_but_billed(&new.period, &options.request.ignored_meters),
-        meter_checks::unbilled(service, new, &names).await?,
+        unbilled::warnings(service, new, &names).await?,
         neighbours::warnings(&options.folder, &new.tenants, periods.open()),
     ];
     warnings
@@ -175,11 +180,7 @@ async fn survey(
 /// If the service has none of the billed meters, returns the tenants whose usage it should have.
 /// Only final periods matter: missing usage of an open period is a loss, or gets refunded.
 fn vanished(names: &Names, periods: &Periods, balances: &Balances) -> BTreeSet<String> {
-    if names.is_truncated
-        || periods
-            .meters()
-            .any(|meter| names.meters.contains_key(meter))
-    {
+    if periods.meters().any(|meter| names.has_meter(meter)) {
         return BTreeSet::new();
     }
     let billed = balances
@@ -321,7 +322,7 @@ async fn attempt(
         on_event(Event::Warning(&warning));
     }
     let (previous, folder) = (closed.last().copied(), options.folder.as_path());
-    let (survey, names) = survey(service, &manifest, &periods, options, on_event).await?;
+    let (survey, names) = survey(service, &manifest, &periods, options, horizon, on_event).await?;
     on_event(Event::Stage("reading the books"));
     let mut unfinished = Unfinished::begin((!options.dry_run).then_some(folder))?;
     let indexes = unfinished.earlier_indexes(closings)?;

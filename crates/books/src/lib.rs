@@ -16,6 +16,7 @@ mod compare;
 mod error;
 mod folder;
 mod format;
+mod names;
 mod schedule;
 mod service;
 mod sort;
@@ -29,9 +30,12 @@ pub use format::charge::Charge;
 pub use format::manifest::{Manifest, Period, Tenants};
 pub use format::totals::Total;
 pub use schedule::plan::Request;
-// This serves the program's other commands, and may change in any release.
+// These serve the program's other commands, and may change in any release.
 #[doc(hidden)]
-pub use format::totals::escape_lookalikes;
+pub use {
+    format::totals::escape_lookalikes,
+    names::{NameList, NameReader},
+};
 
 /// Reads bytes as each format of a closing, for the fuzz target.
 #[doc(hidden)]

@@ -2,14 +2,14 @@
 //!
 //! Invariant: every read is strong, and fails unless its answer is exact.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use headcount_client::{
     Client, ClientError, MeterNames, MeterRequest, MeterTenants, PublicClient, ReadError,
-    ReadingLookup, ReadingsPage, ReadingsRequest, Retries, UsageRequest,
+    ReadingLookup, ReadingsPage, ReadingsRequest, Retries, TenantsRequest, UsageRequest,
 };
 use headcount_model::{Aggregate, Decimal};
 use jiff::Timestamp;
@@ -23,6 +23,10 @@ const STRONG: &str = "strong";
 /// Limits on a lookup's ids and their size in the URL. Proxies often refuse more than 8 KiB.
 const LOOKUP_IDS_MAX: usize = 256;
 const LOOKUP_BYTES_MAX: usize = 4 << 10;
+/// The largest page of tenants for which the service needs no permit.
+const PAGE_TENANTS_MAX: usize = 1_000;
+/// The default end of a period would miss readings dated ahead.
+const END_OF_TIME: &str = "9999-01-01T00:00:00Z";
 
 pub(crate) struct Service {
     client: Client,
@@ -62,32 +66,13 @@ impl Question<'_> {
     }
 }
 
-/// The meters that the tenants have, with their dimensions.
-#[derive(Default)]
-pub(crate) struct Names {
-    pub meters: BTreeMap<String, BTreeSet<String>>,
-    pub is_truncated: bool,
-    /// Whether only the tenants that have a billed meter were queried.
-    pub lacks_unbilled_tenants: bool,
-}
-
-impl Names {
-    fn add(
-        &mut self,
-        read: Result<Vec<MeterNames>, ReadError<Vec<MeterNames>>>,
-    ) -> Result<(), Error> {
-        self.is_truncated |= read.is_err();
-        let meters = match read {
-            Ok(meters) | Err(ReadError::Inexact(meters)) => meters,
-            Err(error) => return Err(error.into()),
-        };
-        for names in meters {
-            self.meters
-                .entry(names.meter)
-                .or_default()
-                .extend(names.dimensions);
-        }
-        Ok(())
+fn meter_tenants(tenants: &Tenants) -> MeterTenants {
+    match tenants.clone() {
+        Tenants::Tenant(name) => MeterTenants::One(name),
+        Tenants::Prefix(prefix) => MeterTenants::All {
+            prefix,
+            at_least: None,
+        },
     }
 }
 
@@ -164,13 +149,7 @@ impl Service {
         question: Question<'_>,
         mut each: impl FnMut(String, Decimal),
     ) -> Result<(), Error> {
-        let tenants = match tenants.clone() {
-            Tenants::Tenant(name) => MeterTenants::One(name),
-            Tenants::Prefix(prefix) => MeterTenants::All {
-                prefix,
-                at_least: None,
-            },
-        };
+        let tenants = meter_tenants(tenants);
         let (request, mut cursor) = (question.request(), None);
         loop {
             let read = || (self.pages).meter_page(&tenants, &request, cursor.as_deref());
@@ -240,29 +219,70 @@ impl Service {
         answered.await.map_err(ReadError::Request)?
     }
 
-    /// Reads the tenants' meters and dimensions. On release 0.5, falls back to one request for each
-    /// `known` tenant.
-    pub(crate) async fn names(
+    /// Reads the tenants' meters and dimensions. A truncated list is inexact.
+    pub(crate) async fn meter_names(
         &self,
         tenants: &Tenants,
-        known: impl Iterator<Item = &String>,
-    ) -> Result<Names, Error> {
-        let mut names = Names::default();
-        if let Tenants::Prefix(prefix) = tenants {
-            match self.retried_read(|| self.pages.all_meters(prefix)).await {
-                Err(ReadError::Request(error)) if is_unsupported(&error) => {
-                    names.lacks_unbilled_tenants = true;
-                }
-                read => return names.add(read).map(|()| names),
+    ) -> Result<Vec<MeterNames>, ReadError<Vec<MeterNames>>> {
+        match tenants {
+            Tenants::Tenant(name) => self.retried_read(|| self.client.meters(name)).await,
+            Tenants::Prefix(prefix) => self.retried_read(|| self.pages.all_meters(prefix)).await,
+        }
+    }
+
+    /// Lists the tenants that begin with `prefix`, in ascending order.
+    pub(crate) async fn tenant_names(&self, prefix: &str) -> Result<Vec<String>, Error> {
+        let mut request = TenantsRequest {
+            prefix: Some(prefix.to_owned()),
+            limit: Some(PAGE_TENANTS_MAX),
+            consistency: Some(STRONG.to_owned()),
+            ..TenantsRequest::default()
+        };
+        let mut names = BTreeSet::new();
+        loop {
+            let page = self.retried(|| self.pages.tenants(&request)).await?;
+            page.exact.then_some(()).ok_or(Error::NotExact)?;
+            names.extend(page.tenants.into_iter().map(|row| row.tenant));
+            request.cursor = page.next_cursor;
+            if request.cursor.is_none() {
+                return Ok(Vec::from_iter(names));
             }
         }
-        let mut reads = stream::iter(known)
-            .map(|tenant| self.retried_read(|| self.client.meters(tenant)))
-            .buffer_unordered(PARALLEL_MAX);
-        while let Some(read) = reads.next().await {
-            names.add(read)?;
+    }
+
+    /// Whether any reading from `since` on has the meter, and the dimension if there is one.
+    pub(crate) async fn has(
+        &self,
+        tenants: &Tenants,
+        meter: &str,
+        dimension: Option<&str>,
+        since: Timestamp,
+    ) -> Result<bool, Error> {
+        let (since, measure) = (since.to_string(), Aggregate::Count);
+        let question = Question {
+            meter,
+            measure,
+            span: [&since, END_OF_TIME],
+        };
+        let (tenants, mut request, mut cursor) = (meter_tenants(tenants), question.request(), None);
+        request.by.extend(dimension.map(str::to_owned));
+        loop {
+            let read = || (self.pages).meter_page(&tenants, &request, cursor.as_deref());
+            let page = self.retried(read).await?;
+            page.exact.then_some(()).ok_or(Error::NotExact)?;
+            let is_found = if dimension.is_some() {
+                let continued = page.continued.iter().flat_map(|(_, groups)| groups);
+                let mut groups = continued.chain(page.tenants.iter().flat_map(|row| &row.groups));
+                groups.any(|group| group.dimensions.values().any(Option::is_some))
+            } else {
+                let mut counts = page.tenants.iter().filter_map(|row| row.total.as_deref());
+                counts.any(|count| count != "0")
+            };
+            if is_found || page.next_cursor.is_none() {
+                return Ok(is_found);
+            }
+            cursor = page.next_cursor;
         }
-        Ok(names)
     }
 
     pub(crate) async fn page(

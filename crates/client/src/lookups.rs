@@ -1,10 +1,11 @@
-//! Reads that cover many tenants or many ids in one request.
+//! Reads that cover many tenants, names or ids in one request.
 //!
 //! Invariant: these reads use strong consistency, so their answers are exact.
 
 use serde::Deserialize;
 
 use crate::public::endpoint;
+use crate::route::Route;
 use crate::usage::USAGE_TIMEOUT;
 use crate::{ClientError, MeterNames, PublicClient, ReadError, ReadingLookup};
 
@@ -31,12 +32,28 @@ impl PublicClient {
         &self,
         prefix: &str,
     ) -> Result<Vec<MeterNames>, ReadError<Vec<MeterNames>>> {
-        let get = self
-            .http
-            .get(endpoint(&self.base, "meters")?)
-            .timeout(USAGE_TIMEOUT);
-        let AllMeters { meters, truncated } =
-            self.ask(get.query(&[STRONG, ("prefix", prefix)])).await?;
+        self.names_at("meters", &[STRONG, ("prefix", prefix)]).await
+    }
+
+    /// Returns the meters of one tenant, by a strong read.
+    ///
+    /// # Errors
+    /// [`ReadError`]. A list that the service has cut short is inexact.
+    pub async fn all_meters_of(
+        &self,
+        tenant: &str,
+    ) -> Result<Vec<MeterNames>, ReadError<Vec<MeterNames>>> {
+        let route = Route::meters(tenant)?;
+        self.names_at(&route.target, &[STRONG]).await
+    }
+
+    async fn names_at(
+        &self,
+        target: &str,
+        query: &[(&str, &str)],
+    ) -> Result<Vec<MeterNames>, ReadError<Vec<MeterNames>>> {
+        let get = self.http.get(endpoint(&self.base, target)?).query(query);
+        let AllMeters { meters, truncated } = self.ask(get.timeout(USAGE_TIMEOUT)).await?;
         if truncated {
             Err(ReadError::Inexact(meters))
         } else {

@@ -4,6 +4,7 @@
 
 pub(crate) mod client_args;
 pub(crate) mod doubts;
+pub(crate) mod known_names;
 pub(crate) mod meter_hint;
 pub(crate) mod retry;
 pub(crate) mod target;

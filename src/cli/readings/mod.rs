@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::io::IsTerminal;
 use std::sync::Arc;
 
-use headcount_client::{ClientError, MeterRequest, PublicClient, ReadingsPage};
+use headcount_client::{ClientError, PublicClient, ReadingsPage};
 use headcount_model::plural::{counted, counted_as};
 use indicatif::{HumanCount, ProgressBar};
 use jiff::Timestamp;
@@ -20,11 +20,11 @@ use thiserror::Error;
 pub use self::args::{ReadingsArgs, ReadingsFormat};
 use self::layout::Layout;
 use self::pages::{ListReader, Pages};
-use super::client::meter_hint::names;
+use super::client::known_names::KnownNames;
 use super::client::retry::{period_error, warn};
 use super::counts::export::{progress_bar, read_page};
 use super::output::print::print;
-use super::usage::{ERASED_READINGS, NO_TENANTS, unknown_name};
+use super::usage::{ERASED_READINGS, NO_TENANTS};
 
 /// Why a list of readings failed, or is incomplete or inexact.
 #[derive(Debug, Error)]
@@ -206,21 +206,9 @@ impl<'a> List<'a> {
         if asked.len() < 2 && !is_empty || asked.is_empty() && filters.is_empty() {
             return None;
         }
-        let meters = self.reader.client.meters(tenant).await.ok()?;
-        let of_meter = |meter: &String| {
-            let request = MeterRequest {
-                meter: meter.clone(),
-                ..MeterRequest::default()
-            };
-            unknown_name(&request, &meters)
-        };
-        asked.iter().find_map(of_meter).or_else(|| {
-            let known = BTreeSet::from_iter(meters.iter().flat_map(|meter| &meter.dimensions));
-            let (name, _) = (filters.iter()).find(|(name, _)| is_empty && !known.contains(name))?;
-            let known = names(known.into_iter());
-            Some(format!(
-                "the tenant has no dimension {name:?}; it has {known}"
-            ))
-        })
+        let known = KnownNames::of(self.reader.client.all_meters_of(tenant).await)?;
+        let of_meter = |meter: &String| known.unknown_in_meter(meter, std::iter::empty());
+        let filtered = filters.iter().map(|(name, _)| name).filter(|_| is_empty);
+        (asked.iter().find_map(of_meter)).or_else(|| known.unknown_dimension(filtered))
     }
 }

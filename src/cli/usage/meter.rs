@@ -5,9 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use headcount_client::{
-    ClientError, MeterNames, MeterPage, MeterRequest, MeterTenants, PublicClient, Ranking,
-};
+use headcount_client::{ClientError, MeterPage, MeterRequest, MeterTenants, PublicClient, Ranking};
 use headcount_model::{Decimal, Measure};
 use jiff::Timestamp;
 
@@ -15,7 +13,7 @@ use super::meter_layout::MeterLayout;
 use super::output::Output;
 use super::pager::{PageText, Report};
 use super::{UsageArgs, UsageError};
-use crate::cli::client::meter_hint::names;
+use crate::cli::client::known_names::KnownNames;
 
 pub(in crate::cli) const NO_TENANTS: &str = "no tenant has such readings; with a tenant, this \
     command names its meters if it lacks this one";
@@ -143,11 +141,19 @@ impl Report for MeterReport<'_> {
         } else if !exact || seen.is_warned || seen.has_amounts && has_groups {
             return None;
         }
-        let Some(tenant) = &args.tenant else {
-            let is_empty = seen.last_tenant.is_none() && args.at_least.is_none();
-            return is_empty.then(|| NO_TENANTS.to_owned());
-        };
-        unknown_name(request, &client.meters(tenant.as_str()).await.ok()?)
+        let filtered = request.filters.iter().map(|(name, _)| name);
+        let asked = request.by.iter().chain(filtered).chain(&args.of);
+        if let Some(tenant) = &args.tenant {
+            let known = KnownNames::of(client.all_meters_of(tenant.as_str()).await)?;
+            return known.unknown_in_meter(&request.meter, asked);
+        } else if seen.last_tenant.is_none() && args.at_least.is_none() {
+            return Some(NO_TENANTS.to_owned());
+        }
+        // The service warns of an unknown name itself, unless its list is truncated.
+        let prefix = args.list.prefix.as_deref().unwrap_or_default();
+        let known = KnownNames::of(client.all_meters(prefix).await)?;
+        let unseen = asked.filter(|name| !seen.dimensions.contains(*name));
+        (known.unknown_in_meter(&request.meter, unseen)).filter(|_| known.is_truncated)
     }
 }
 
@@ -156,22 +162,4 @@ fn is_below(page: &MeterPage, at_least: Option<Decimal>) -> bool {
     let totals = page.tenants.iter().map(|usage| usage.total.as_deref());
     let mut totals = totals.map(|total_text| total_text.and_then(|total| Decimal::sum(total).ok()));
     totals.any(|total| total < at_least)
-}
-
-pub(in crate::cli) fn unknown_name(
-    request: &MeterRequest,
-    meters: &[MeterNames],
-) -> Option<String> {
-    let meter = &request.meter;
-    let Some(MeterNames { dimensions, .. }) = meters.iter().find(|known| known.meter == *meter)
-    else {
-        let known = names(meters.iter().map(|known| &known.meter));
-        return Some(format!("the tenant has no meter {meter:?}; it has {known}"));
-    };
-    let mut asked = (request.by.iter()).chain(request.filters.iter().map(|(name, _)| name));
-    let unknown = asked.find(|name| !dimensions.contains(name))?;
-    let known = names(dimensions.iter());
-    Some(format!(
-        "the meter has no dimension {unknown:?}; it has {known}"
-    ))
 }

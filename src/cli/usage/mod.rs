@@ -25,7 +25,7 @@ pub(super) use self::args::{filter, name};
 pub use self::cohorts::{CohortsArgs, cohorts};
 use self::ids::IdReport;
 use self::meter::MeterReport;
-pub(super) use self::meter::{ERASED_READINGS, NO_TENANTS, unknown_name};
+pub(super) use self::meter::{ERASED_READINGS, NO_TENANTS};
 pub(super) use self::meter_table::with_commas;
 use self::pager::print_pages;
 pub(super) use self::pager::read_shrinking;

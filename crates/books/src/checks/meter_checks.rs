@@ -1,21 +1,18 @@
 //! Compares what a closing bills with the meters that its tenants have.
 //!
-//! Invariant: no usage of the new period goes unbilled without a warning, unless its meter is
-//! ignored or stopped. A mistyped name would bill nothing, so it is refused.
+//! Invariant: a mistyped name would bill nothing, so it is refused, however many names the tenants
+//! have.
 
-use futures_util::{StreamExt, TryStreamExt, stream};
-use headcount_model::plural::agree;
 use headcount_model::{Aggregate, Decimal};
 
 use crate::bill::reservations::OPEN_DIMENSION;
 use crate::error::Error;
 use crate::format::charge::{Charge, Measure};
-use crate::format::manifest::{Manifest, Period, Tenants};
+use crate::format::manifest::{Period, Tenants};
+use crate::names::Names;
 use crate::schedule::periods::Periods;
-use crate::service::{Names, PARALLEL_MAX, Question, Service};
+use crate::service::{Question, Service};
 
-/// The maximum number of unbilled meters to check. Each costs a read of all tenants' totals.
-const UNBILLED_MAX: usize = 1_000;
 const METER_FLAG: &str = "--meter";
 
 fn nearest<'n>(name: &str, known: impl Iterator<Item = &'n String>) -> String {
@@ -29,20 +26,14 @@ fn nearest<'n>(name: &str, known: impl Iterator<Item = &'n String>) -> String {
 
 /// Describes the meter or dimension if no tenant has it, and suggests the nearest name.
 fn unknown(names: &Names, named: &Named<'_>) -> Option<String> {
-    if names.is_truncated {
-        return None;
-    }
     let (meter, dimension) = (named.meter, named.dimension);
-    let Some(dimensions) = names.meters.get(meter) else {
-        return Some(format!(
-            "meter {meter:?}{}",
-            nearest(meter, names.meters.keys())
-        ));
-    };
-    let name = dimension.filter(|name| !dimensions.contains(*name))?;
+    if !names.has_meter(meter) {
+        return Some(format!("meter {meter:?}{}", nearest(meter, names.meters())));
+    }
+    let name = dimension.filter(|name| names.dimensions(meter).all(|known| known != name))?;
     Some(format!(
         "dimension {name:?} in the meter {meter:?}{}",
-        nearest(name, dimensions.iter())
+        nearest(name, names.dimensions(meter))
     ))
 }
 
@@ -55,8 +46,41 @@ struct Named<'a> {
 
 /// Whether the meter has any dimension that the sender chose.
 fn has_dimensions(names: &Names, meter: &str) -> bool {
-    let mut dimensions = names.meters.get(meter).into_iter().flatten();
-    dimensions.any(|name| name != OPEN_DIMENSION)
+    names.dimensions(meter).any(|name| name != OPEN_DIMENSION)
+}
+
+/// Looks up the billed meters, and the dimensions that flags name, where a list may lack them.
+pub(crate) async fn confirm_billed(
+    service: &Service,
+    periods: &Periods,
+    names: &mut Names,
+) -> Result<(), Error> {
+    let period = &periods[periods.newest()];
+    for meter in periods.meters() {
+        let mut dimensions = Vec::new();
+        for charge in period.charges().filter(|charge| charge.meter == meter) {
+            match charge.measure {
+                Measure::Sum => dimensions.extend(period.by.iter().map(String::as_str)),
+                Measure::Distinct(name) if periods.last_billed(charge.text).is_none() => {
+                    dimensions.push(name);
+                }
+                Measure::Distinct(_) | Measure::Max | Measure::Latest => {}
+            }
+        }
+        names.confirm(service, meter, &dimensions).await?;
+    }
+    Ok(())
+}
+
+/// Reads the names of all tenants that the key may read.
+async fn read_all(service: &Service, periods: &Periods, own: &Names) -> Result<Names, Error> {
+    let all = Tenants::Prefix(String::new());
+    let mut names = Names::read(service, &all, std::iter::empty(), own.since).await?;
+    if names.is_truncated() {
+        names.divide(service, |_| 0).await?;
+        confirm_billed(service, periods, &mut names).await?;
+    }
+    Ok(names)
 }
 
 /// The names in the newly added charges and in `--by`.
@@ -80,7 +104,8 @@ fn named<'a>(periods: &'a Periods, names: &Names) -> Vec<Named<'a>> {
             Measure::Distinct(name) => add(METER_FLAG, Some(name)),
             Measure::Sum | Measure::Max | Measure::Latest => add(METER_FLAG, None),
         }
-        if measure == Measure::Sum && has_dimensions(names, meter) {
+        let may_have_dimensions = has_dimensions(names, meter) || names.may_lack_dimensions(meter);
+        if measure == Measure::Sum && may_have_dimensions {
             period.by.iter().for_each(|name| add("--by", Some(name)));
         }
     }
@@ -126,7 +151,7 @@ pub(crate) async fn check_names(
             continue;
         }
         // Cancelled reservations have no dimensions, so they cannot reveal a typo.
-        let is_all_cancelled = names.meters.contains_key(named.meter)
+        let is_all_cancelled = names.has_meter(named.meter)
             && !has_dimensions(names, named.meter)
             && has_only_zeros(service, tenants, &periods[periods.newest()], named.meter).await?;
         suspects.extend((!is_all_cancelled).then_some(named));
@@ -134,8 +159,7 @@ pub(crate) async fn check_names(
     let mut of_all_tenants = None;
     if matches!(tenants, Tenants::Tenant(_)) && !suspects.is_empty() {
         // A name that another tenant has is no typo. If this read fails, the warning stays.
-        let all = Tenants::Prefix(String::new());
-        let read = service.names(&all, std::iter::empty()).await;
+        let read = read_all(service, periods, names).await;
         of_all_tenants = read.ok().filter(|names| !names.lacks_unbilled_tenants);
     }
     let verdict = |named: &Named<'_>| {
@@ -181,47 +205,4 @@ pub(crate) fn ignored_but_billed(new: &Period, ignored: &[String]) -> Vec<String
             )
         })
         .collect()
-}
-
-/// The warnings about meters that have usage in the new period, and are neither billed nor ignored.
-pub(crate) async fn unbilled(
-    service: &Service,
-    new: &Manifest,
-    names: &Names,
-) -> Result<Vec<String>, Error> {
-    let (billed, span) = (
-        new.period.meter_names(),
-        [&*new.period.from, &new.period.to],
-    );
-    let is_unbilled =
-        |meter: &&String| !billed.contains(meter.as_str()) && !new.ignored_meters.contains(meter);
-    let mut meters = names.meters.keys().filter(is_unbilled);
-    let reads = stream::iter(meters.by_ref().take(UNBILLED_MAX)).map(async |meter| {
-        let (measure, mut tenants) = (Aggregate::Count, 0);
-        let question = Question {
-            meter,
-            measure,
-            span,
-        };
-        let add = |_, count: Decimal| tenants += usize::from(count > Decimal::ZERO);
-        service.totals(&new.tenants, question, add).await?;
-        let noun = agree(tenants, "tenant", "tenants");
-        let warning = format!(
-            "the meter {meter:?} is not billed, but {tenants} {noun} used it in this period; name \
-             it in --meter or --ignore-meter"
-        );
-        Ok::<_, Error>(Vec::from_iter((tenants > 0).then_some(warning)))
-    });
-    let mut warnings = reads.buffered(PARALLEL_MAX).try_concat().await?;
-    if names.lacks_unbilled_tenants {
-        let why = "the service does not answer GET /meters, so tenants without a billed meter are \
-                   not checked for unbilled usage";
-        warnings.push(why.to_owned());
-    }
-    if names.is_truncated || meters.next().is_some() {
-        warnings.push(
-            "the tenants have too many meters to check them all for unbilled usage".to_owned(),
-        );
-    }
-    Ok(warnings)
 }

@@ -5,3 +5,4 @@
 pub(crate) mod meter_checks;
 pub(crate) mod neighbours;
 pub(crate) mod omissions;
+pub(crate) mod unbilled;

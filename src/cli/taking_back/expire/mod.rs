@@ -4,6 +4,7 @@
 //! only after exact reads of all meters have raised no objection.
 
 mod carry;
+mod names;
 mod pages;
 mod plan;
 mod survey;
@@ -184,6 +185,7 @@ async fn read_plan(client: &PublicClient, args: &ExpireArgs) -> Result<Plan, Exp
         allows_most: args.allow_most,
         zone: args.tz.clone().unwrap_or(TimeZone::UTC),
         meters: Err("the API key lacks the scope read"),
+        unchecked: None,
     };
     let current = match retried(args.retry, tell, async || client.horizon().await).await {
         Err(ClientError::Refused { status: 403, .. }) => return Ok(plan),
@@ -192,7 +194,9 @@ async fn read_plan(client: &PublicClient, args: &ExpireArgs) -> Result<Plan, Exp
     };
     plan.current = current.as_deref().map(instant).transpose()?;
     plan.meters = if plan.rises() {
-        let meters = survey(&service(client, args, &plan)).await?;
+        let mut survey = survey(&service(client, args, &plan)).await?;
+        plan.unchecked = survey.as_mut().and_then(|survey| survey.unchecked.take());
+        let meters = survey.map(|survey| survey.splits);
         meters.ok_or("the service has too many meters and dimensions to list")
     } else {
         Ok(Vec::new())

@@ -64,6 +64,8 @@ pub(super) struct Plan {
     pub zone: TimeZone,
     /// All meters, or why they can't be read. Empty unless the horizon rises.
     pub meters: Result<Vec<MeterSplit>, &'static str>,
+    /// Names the tenants that may have meters besides those, too many to read.
+    pub unchecked: Option<String>,
 }
 
 impl Plan {
@@ -92,9 +94,9 @@ impl Plan {
             expiring = expiring + Decimal::from(-wallets.tally.halves[0]);
             staying = staying + Decimal::from(-wallets.tally.halves[1]);
         }
-        if meters.is_empty() {
+        if meters.is_empty() && self.unchecked.is_none() {
             objections.push("the service has no readings, so check --url");
-        } else if staying <= expiring && !self.allows_most {
+        } else if !meters.is_empty() && staying <= expiring && !self.allows_most {
             objections.push(
                 "half of all amounts or more would expire, so check the date (--allow-most lifts \
                  only this guard)",
@@ -113,6 +115,12 @@ impl Plan {
             .into_iter()
             .map(str::to_owned)
             .chain(of_carries)
+            .chain(self.unchecked.iter().map(|tenants| {
+                format!(
+                    "there are too many meters and dimensions to check all amounts of {tenants}, \
+                     so look for balances in those readings (`headcount readings`)"
+                )
+            }))
             .collect()
     }
 
@@ -128,9 +136,13 @@ impl Plan {
         let current = self
             .current
             .map(|at| format!("Current horizon: {}\n", self.shown(at)));
+        let lack = |tenants| format!("This may lack meters of {}.\n", visible(tenants, true));
         let amounts = match &self.meters {
             Ok(meters) => {
-                amounts_table(meters) + &carried_table(&self.carried()) + &balances_table(meters)
+                amounts_table(meters)
+                    + &self.unchecked.as_deref().map(lack).unwrap_or_default()
+                    + &carried_table(&self.carried())
+                    + &balances_table(meters)
             }
             Err(why) => format!("The amounts are unknown, because {why}.\n"),
         };

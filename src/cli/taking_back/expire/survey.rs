@@ -1,29 +1,30 @@
 //! Reads how much of each meter an expiry would remove, keep and carry.
 //!
-//! Invariant: nothing is written, and memory does not grow with the tenants.
+//! Invariant: nothing is written, and no tenant's amounts stay in memory.
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use headcount_client::{MeterNames, ReadError};
 use headcount_model::Decimal;
 use jiff::Timestamp;
 
 use super::ExpireError;
 use super::carry::{Wallets, check_flags};
+use super::names::{self, Chosen, Meter};
 use super::pages::{END_OF_TIME, Service, request};
 use super::plan::{Amounts, MeterSplit};
-use crate::cli::client::retry::{retried, warn};
 
 /// Meters that are read at once.
 const METERS_AT_ONCE_MAX: usize = 4;
 
-/// Splits every meter at the new horizon. Returns `None` if the service can't list all meters.
-pub(super) async fn survey(service: &Service<'_>) -> Result<Option<Vec<MeterSplit>>, ExpireError> {
-    let Service { client, args, .. } = service;
-    let list = async || match client.all_meters("").await {
-        Err(ReadError::Request(error)) => Err(error),
-        listed => Ok(listed.ok()),
-    };
-    let Some(meters) = retried(args.retry, |text| warn(text, args.json), list).await? else {
+pub(super) struct Survey {
+    pub splits: Vec<MeterSplit>,
+    /// Names the tenants that may have further meters.
+    pub unchecked: Option<String>,
+}
+
+/// Splits the meters at the new horizon. Returns `None` if the service can't list them.
+pub(super) async fn survey(service: &Service<'_>) -> Result<Option<Survey>, ExpireError> {
+    let args = service.args;
+    let Some(Chosen { meters, unchecked }) = names::read(service).await? else {
         return Ok(None);
     };
     check_flags(&args.carry, &meters)?;
@@ -41,11 +42,11 @@ pub(super) async fn survey(service: &Service<'_>) -> Result<Option<Vec<MeterSpli
     let mut splits: Vec<_> = splits.buffered(METERS_AT_ONCE_MAX).try_collect().await?;
     // Until a purge, the service still names the meters of earlier expiries.
     splits.retain(|split| split.expiring.count + split.staying.count > Decimal::ZERO);
-    Ok(Some(splits))
+    Ok(Some(Survey { splits, unchecked }))
 }
 
-async fn split(service: &Service<'_>, names: &MeterNames) -> Result<MeterSplit, ExpireError> {
-    let meter = &names.meter;
+async fn split(service: &Service<'_>, names: &Meter) -> Result<MeterSplit, ExpireError> {
+    let meter = &names.name;
     let mut split = MeterSplit {
         meter: meter.clone(),
         wallets: Wallets::survey(service, names).await?,

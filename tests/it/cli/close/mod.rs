@@ -3,6 +3,7 @@
 //! Invariant: the closings of a folder add up to what counts, and a run that fails leaves them as
 //! they were.
 
+mod crowded;
 mod example;
 mod expiry;
 mod model;

@@ -3,14 +3,15 @@
 //! Invariant: a caution is shown in the plan, and never stops an expiry.
 
 use headcount_books::OPEN_DIMENSION;
-use headcount_client::MeterNames;
 use headcount_model::Decimal;
 
 use super::super::ExpireError;
+use super::super::names::Meter;
 use super::super::pages::{Service, request};
 use super::Carry;
 use super::pairs::{CARRY, Tag};
 use super::read::History;
+use crate::cli::client::meter_hint;
 use crate::cli::counts::listing::visible;
 
 #[derive(Default)]
@@ -19,13 +20,15 @@ pub(in crate::cli) struct Cautions {
     pub open_reservations: Decimal,
     /// The dimensions whose values would share a wallet for the first time.
     pub merged_dimensions: Vec<String>,
+    /// The tenants whose dimensions `merged_dimensions` may lack.
+    pub crowded_tenants: Vec<String>,
 }
 
 impl Cautions {
     pub(super) async fn read(
         service: &Service<'_>,
         flag: &Carry,
-        names: &MeterNames,
+        names: &Meter,
         history: &History,
     ) -> Result<Self, ExpireError> {
         // The second half of a finished carry is dated at the current horizon.
@@ -33,14 +36,14 @@ impl Cautions {
         let mut merged_dimensions = if was_carried {
             Vec::from_iter(history.dimensions.iter().cloned())
         } else {
-            names.dimensions.clone()
+            Vec::from_iter(names.dimensions.iter().cloned())
         };
         merged_dimensions.retain(|name| {
             !flag.dimensions.contains(name) && ![CARRY, OPEN_DIMENSION].contains(&name.as_str())
         });
         let mut open = request(&flag.meter, "count", service.start, service.horizon);
         open.filters = vec![(OPEN_DIMENSION.to_owned(), "true".to_owned())];
-        let open_reservations = if names.dimensions.iter().any(|name| name == OPEN_DIMENSION) {
+        let open_reservations = if names.dimensions.contains(OPEN_DIMENSION) {
             service.pages(open).total(|_, _| {}).await?
         } else {
             Decimal::ZERO
@@ -48,6 +51,7 @@ impl Cautions {
         Ok(Self {
             open_reservations,
             merged_dimensions,
+            crowded_tenants: Vec::from_iter(names.crowded.iter().filter(|_| !was_carried).cloned()),
         })
     }
 
@@ -70,6 +74,13 @@ impl Cautions {
                  If a limit has one of them in `where`, name that dimension: --carry \
                  METER:DIMENSION.\n",
                 visible(&merged, true)
+            );
+        }
+        if !self.crowded_tenants.is_empty() {
+            let tenants = meter_hint::names(self.crowded_tenants.iter());
+            text += &format!(
+                "Warning: {given} may merge dimensions of these tenants, which have too many to \
+                 name: {tenants}.\n"
             );
         }
         text

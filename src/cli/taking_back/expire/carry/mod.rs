@@ -13,15 +13,16 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use headcount_client::MeterNames;
 use headcount_model::{DIMENSIONS_MAX, Decimal};
 
 use self::cautions::Cautions;
 pub(super) use self::flag::Carry;
+pub(super) use self::pairs::CARRY;
 use self::pairs::{Balance, Planner};
 use self::post::{Carried, Poster};
 use self::read::{History, Statements};
 use super::ExpireError;
+use super::names::Meter;
 use super::pages::Service;
 
 /// The changes that are planned before they are posted. One wallet's changes may exceed the limit.
@@ -69,10 +70,10 @@ impl Wallets {
     /// Reads what a carry of the meter would do.
     pub(super) async fn survey(
         service: &Service<'_>,
-        names: &MeterNames,
+        names: &Meter,
     ) -> Result<Option<Self>, ExpireError> {
         let args = service.args;
-        let requested = args.carry.iter().find(|flag| flag.meter == names.meter);
+        let requested = args.carry.iter().find(|flag| flag.meter == names.name);
         if requested.is_none() && args.force && !args.json {
             return Ok(None);
         }
@@ -82,7 +83,7 @@ impl Wallets {
         }
         let previous = || history.dimensions.iter().cloned();
         let flag = requested.cloned().unwrap_or_else(|| Carry {
-            meter: names.meter.clone(),
+            meter: names.name.clone(),
             dimensions: previous().collect(),
         });
         let cautions = match requested {
@@ -182,16 +183,16 @@ impl Wallets {
 }
 
 /// Checks each flag against the service's meters, and against the other flags.
-pub(super) fn check_flags(flags: &[Carry], meters: &[MeterNames]) -> Result<(), ExpireError> {
+pub(super) fn check_flags(flags: &[Carry], meters: &[Meter]) -> Result<(), ExpireError> {
     for flag in flags {
         let refuse = |why: &str| Err(ExpireError::Carry(format!("{flag}: {why}")));
-        let Some(names) = meters.iter().find(|names| names.meter == flag.meter) else {
+        let Some(names) = meters.iter().find(|names| names.name == flag.meter) else {
             return refuse("no reading has this meter, so check the name and --url");
         };
         if let Some(name) = flag
             .dimensions
             .iter()
-            .find(|name| !names.dimensions.contains(name))
+            .find(|name| !names.dimensions.contains(*name))
         {
             return refuse(&format!(
                 "the meter has no dimension {name:?}, so check the name"

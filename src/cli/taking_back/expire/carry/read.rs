@@ -5,13 +5,15 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use headcount_client::{ClientError, MeterNames, MeterRequest, MeterTenants};
+use headcount_client::{ClientError, MeterRequest, MeterTenants, ReadingsRequest};
 use headcount_model::{DIMENSIONS_MAX, Decimal};
 use jiff::Timestamp;
 
 use super::super::ExpireError;
+use super::super::names::Meter;
 use super::super::pages::{END_OF_TIME, Pages, Service, amount, request};
 use super::pairs::{CARRY, Statement, Tag, Wallet};
+use crate::cli::client::retry::{retried, warn};
 
 /// The tags in one URL. With more, the service returns all groups.
 const FILTER_TAGS_MAX: usize = 64;
@@ -25,22 +27,23 @@ pub(super) struct History {
 }
 
 impl History {
-    pub(super) async fn read(
-        service: &Service<'_>,
-        names: &MeterNames,
-    ) -> Result<Self, ExpireError> {
-        let (mut history, mut others) = (Self::default(), names.dimensions.clone());
+    pub(super) async fn read(service: &Service<'_>, names: &Meter) -> Result<Self, ExpireError> {
+        let mut history = Self::default();
+        let mut others = Vec::from_iter(names.dimensions.iter().cloned());
         others.retain(|name| name != CARRY);
         if others.len() == names.dimensions.len() {
             return Ok(history);
         }
-        let mut all = request(&names.meter, "sum", service.start, END_OF_TIME);
+        let mut all = request(&names.name, "sum", service.start, END_OF_TIME);
         let mut groups = Groups::new(service, all.clone(), &[]);
         while let Some(group) = groups.next(None).await? {
             history.tags.extend(group.tag);
         }
         if history.tags.is_empty() {
             return Ok(history);
+        }
+        for tenant in &names.crowded {
+            history.add_dimensions(service, tenant, &names.name).await?;
         }
         all.filters = filters(&history.tags);
         for names in others.chunks(DIMENSIONS_MAX - 1) {
@@ -54,6 +57,44 @@ impl History {
             }
         }
         Ok(history)
+    }
+
+    /// Adds the dimensions of a tenant's tagged readings, without knowing their names beforehand.
+    async fn add_dimensions(
+        &mut self,
+        service: &Service<'_>,
+        tenant: &str,
+        meter: &str,
+    ) -> Result<(), ExpireError> {
+        let Service { client, args, .. } = service;
+        let tags = Vec::from_iter(
+            self.tags
+                .iter()
+                .map(|tag| (CARRY.to_owned(), tag.to_string())),
+        );
+        for filters in tags.chunks(FILTER_TAGS_MAX) {
+            let request = ReadingsRequest {
+                meters: vec![meter.to_owned()],
+                filters: filters.to_vec(),
+                consistency: Some("strong".to_owned()),
+                ..ReadingsRequest::default()
+            };
+            let mut cursor: Option<String> = None;
+            loop {
+                let read =
+                    async || (client.readings_page(tenant, &request, cursor.as_deref())).await;
+                let page = retried(args.retry, |text| warn(text, args.json), read).await?;
+                page.exact.then_some(()).ok_or(ExpireError::NotExact)?;
+                let readings = page.readings()?.into_iter();
+                let names = readings.flat_map(|reading| reading.dimensions.into_keys());
+                self.dimensions.extend(names.filter(|name| name != CARRY));
+                cursor = page.next_cursor;
+                if cursor.is_none() {
+                    break;
+                }
+            }
+        }
+        Ok(())
     }
 }
 

@@ -1,0 +1,166 @@
+//! `close`, `expire`, `usage` and `readings` beside tenants that have very many names.
+//!
+//! Invariant: such a tenant costs no other tenant a check, and a check that is not made is named.
+
+use serde_json::{Value, json};
+
+use super::{Books, MAY, Node, assert_warns, at, output, post, reading, recording};
+use crate::cli::export::failure;
+
+const EXPIRE: &str = "expire --tz UTC --yes --allow-most --before";
+
+fn using(tenant: &str, id: u64, values: Value, dimensions: Value) -> Value {
+    let mut row = reading(tenant, id, "05-10", 0, 0);
+    (row["values"], row["dimensions"]) = (values, dimensions);
+    row
+}
+
+/// Posts 104,000 dimension names in the meter `a`, which hide the tenant's later meters and all
+/// later tenants from the service's list.
+async fn fill_list(node: &Node, tenant: &str) {
+    let row = |id| {
+        let names = (0..8).map(|number| (format!("d{id}-{number}"), json!("v")));
+        using(tenant, id, json!({"a": 1}), names.collect())
+    };
+    post(node, "/readings", (100..13_100).map(row).collect()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tenants_with_many_meters_do_not_hide_an_unbilled_one() {
+    let node = Node::start(&[]);
+    for (tenant, meters) in [("t", 1_100), ("t150", 1_100), ("zz", 999)] {
+        let row = |id| {
+            using(
+                tenant,
+                id,
+                json!({format!("a-{tenant}-{id}"): 1}),
+                json!({}),
+            )
+        };
+        post(&node, "/readings", (0..meters).map(row).collect()).await;
+    }
+    let ordinary = (0..1_200).map(|number| reading(&format!("t{number}"), 5_000, "04-10", 1, 0));
+    post(&node, "/readings", ordinary.collect()).await;
+    let unbilled = using("t1500", 1, json!({"storage": 1, "vms": 1}), json!({}));
+    post(&node, "/readings", unbilled).await;
+    let proxy = recording(&node);
+    let ran = Books::new().close(&proxy.url, MAY);
+    assert_warns(&ran, "\"storage\" is not billed, but 1 tenant used it");
+    for tenant in ["t", "t150", "zz"] {
+        assert_warns(&ran, &format!("the tenant {tenant:?}"));
+    }
+    assert!(ran.stderr.lines().count() < 30, "{}", ran.stderr);
+    assert!(proxy.requests.lock().len() < 1_100);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_truncated_list_neither_hides_a_typo_nor_invents_one() {
+    let node = Node::start(&[]);
+    fill_list(&node, "noisy").await;
+    let rows = json!([
+        using("noisy", 1, json!({"own": 1}), json!({"team": "x"})),
+        using(
+            "other",
+            1,
+            json!({"cost": 1, "gb": 1}),
+            json!({"user": "u"})
+        ),
+    ]);
+    post(&node, "/readings", rows).await;
+    let (url, period) = (node.url(), "--from 2025-05-01 --to 2025-06-01");
+    for (meter, why) in [
+        ("cots", "the meter \"cots\" (the nearest is \"cost\")"),
+        ("own:distinct:taem", "no tenant has the dimension \"taem\""),
+    ] {
+        Books::new().refuses(url, &format!("{period} --meter {meter}"), why);
+    }
+    let close = |flags| Books::new().close(url, &format!("{period} {flags}"));
+    let ran = close("--meter own:distinct:team --meter cost --by usr");
+    assert_warns(&ran, "(the nearest is \"user\"); check --by");
+    assert_warns(&ran, "\"gb\" is not billed");
+    assert_warns(&ran, "in the readings of the tenant \"noisy\";");
+    assert_warns(&close("--meter own --by taem"), "check --by");
+    assert_warns(&close("--tenant other --meter cots"), "check --meter");
+    assert!(
+        !close("--tenant other --meter own")
+            .stderr
+            .contains("check --meter")
+    );
+
+    for command in [
+        "usage --meter cost --by usr",
+        "usage --meter cots --total",
+        "usage noisy --meter own --where team:y",
+        "readings noisy --meter own --where team:y",
+    ] {
+        let ran = at(url, &format!("{command} {period}"));
+        assert_warns(&ran, "too many meters and dimensions to tell");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_without_the_billed_meters_is_noticed_beside_a_truncated_list() {
+    let (live, wrong, books) = (Node::start(&[]), Node::start(&[]), Books::new());
+    post(&live, "/readings", reading("a", 1, "05-10", 5, 0)).await;
+    books.close(live.url(), &format!("{MAY} --final-before 2025-06-01"));
+    fill_list(&wrong, "noisy").await;
+    let june = "--to 2025-07-01 --final-before 2025-07-01";
+    books.refuses(wrong.url(), june, "none of the billed meters");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn balances_are_guarded_and_carried_beside_a_truncated_list() {
+    let node = Node::start(&[]);
+    fill_list(&node, "noisy").await;
+    let rows = json!([
+        using("noisy", 1, json!({"credits": -3}), json!({"team": "x"})),
+        using("other", 1, json!({"credits": -70}), json!({})),
+    ]);
+    post(&node, "/readings", rows).await;
+    let (url, may) = (node.url(), format!("{EXPIRE} 2025-05-02"));
+    // The noisy tenant's readings stay, so its list is still truncated at the second expiry.
+    let old = ["noisy", "other"].map(|tenant| {
+        let mut row = using(tenant, 2, json!({"credits": -5}), json!({}));
+        row["time"] = json!("2025-04-10T00:00:00Z");
+        row["dimensions"] = json!({"team": if tenant == "noisy" { "x" } else { "" }});
+        row
+    });
+    post(&node, "/readings", json!(old)).await;
+    failure(url, &may, "negative sums would expire");
+    failure(
+        url,
+        &format!("{may} --carry credits"),
+        "of the tenant \"noisy\"",
+    );
+    failure(
+        url,
+        &format!("{may} --force --carry credit"),
+        "no reading has",
+    );
+    failure(
+        url,
+        &format!("{may} --force --carry credits:taem"),
+        "no dimension",
+    );
+    output(url, &format!("{may} --force --carry credits:team"));
+    let sums = output(url, "usage --meter credits --from 2025-05-02 --format csv");
+    assert!(sums.contains(",-8,") && sums.contains(",-75,"), "{sums}");
+    let later = format!("{EXPIRE} 2025-05-03 --carry credits");
+    failure(url, &later, "previous carry, so add team");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_newline_and_its_escape_are_different_groups_in_csv() {
+    let (node, books) = (Node::start(&[]), Books::new());
+    let texts = (0..).zip(["a\nb", r"a\nb", r"a\u000ab"]);
+    let rows = texts.map(|(id, text)| using("t", id, json!({"cost": 1}), json!({"u": text})));
+    post(&node, "/readings", rows.collect()).await;
+    let flags = format!("{MAY} --by u");
+    books.close(node.url(), &flags);
+    let usage = output(node.url(), &format!("usage {flags} --format csv"));
+    for csv in [books.csv().join("\n"), usage] {
+        for cell in [r",a\u000ab,", r",a\nb,", r",a\u005cu000ab,"] {
+            assert_eq!(csv.matches(cell).count(), 1, "{csv}");
+        }
+    }
+}
