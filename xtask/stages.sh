@@ -79,7 +79,6 @@ stage_build() { tests --no-run --quiet; }
 stage_unit() { tests --lib --bins --test remote --test store -- $(skipping $STORAGE $LONGEST); }
 stage_corpus() { tests --test corpus; }
 stage_contract() { on system contracts $(skipping $MODEL); }
-stage_integration() { tests --test it -- $(skipping $STORAGE $LONGEST $BROWSER); }
 stage_storage() { tests --lib --test it -- $STORAGE $(skipping $LONGEST); }
 stage_stress() { tests --lib --test it -- $LONGEST; }
 stage_browser() { tests --test it -- $MAIN_BROWSER; }
@@ -90,6 +89,12 @@ stage_races() { cargo test --locked --manifest-path testing/races/Cargo.toml --t
 stage_instructions() { cargo xtask instructions; }
 stage_deny() { cargo deny --workspace check bans licenses sources; }
 stage_web() { sh xtask/web/check.sh "$TOOLS/web"; }
+
+# The first command also builds the program.
+stage_integration() {
+    tests --test it -- $(skipping $STORAGE $LONGEST $BROWSER)
+    python3 -B benchmarks/usage/stalls_growth.py "$TARGET/debug/headcount"
+}
 
 # Prints "KIND NAME" for each test that a command would run.
 listed() {

@@ -13,7 +13,7 @@ const ALWAYS: &str = "tidy";
 const RUST: &str = "build unit corpus integration fmt clippy doc doc-tests";
 
 /// Patterns of paths, and their stages. A pattern is a prefix, or after `*` a suffix.
-const RULES: [(&str, &str); 32] = [
+const RULES: [(&str, &str); 33] = [
     ("*.rs *Cargo.toml *Cargo.lock .cargo/ rust-toolchain", RUST),
     ("clippy.toml rustfmt.toml", "fmt clippy"),
     ("*Cargo.toml *Cargo.lock deny.toml", "deny packages"),
@@ -91,6 +91,7 @@ const RULES: [(&str, &str); 32] = [
     ("testing/fuzz/", "corpus fuzz"),
     ("testing/torture/", "torture"),
     ("benchmarks/hot-paths/", "instructions"),
+    ("benchmarks/usage/stalls", "integration"),
     ("xtask/ docs/performance/ docs/reports/", "unit"),
 ];
 

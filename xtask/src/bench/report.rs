@@ -73,7 +73,7 @@ fn grouped(value: f64) -> String {
 }
 
 /// Each column's heading and its candidate fields. A cell shows the first field that a result has.
-const COLUMNS: [(&str, &[&str]); 118] = [
+const COLUMNS: [(&str, &[&str]); 122] = [
     ("items/s", &["items_per_s"]),
     ("first tenth", &["part_items_per_s/0"]),
     ("last tenth", &["part_items_per_s/9"]),
@@ -168,6 +168,10 @@ const COLUMNS: [(&str, &[&str]); 118] = [
     ("single readings/s", &["single_posts/items_per_s"]),
     ("p99 µs of spends meanwhile", &["single_posts/p99_us"]),
     ("failed", &["single_posts/failed_count"]),
+    ("kinds of requests", &["rows_count"]),
+    ("with a stall over 50 ms", &["over_target_count"]),
+    ("longest stall, µs", &["worst/0/longest_us"]),
+    ("at a tenth of the size", &["worst/0/tenth_us"]),
     ("exported/s", &["exported_per_s"]),
     ("disk B for each reading", &["disk_bytes_per_reading"]),
     ("again, µs", &["again_us"]),

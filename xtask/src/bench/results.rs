@@ -164,6 +164,13 @@ impl Results {
         runs.filter_map(|run| Some((run.round, number(run)?)))
             .collect()
     }
+
+    /// The text that `of`, a key and a field, has in the first round, if the field is a text.
+    pub fn text(&self, of: &str) -> Option<&str> {
+        let (key, field) = of.split_once(' ')?;
+        let run = self.runs.iter().find(|run| run.key == key)?;
+        run.result.pointer(&format!("/{field}"))?.as_str()
+    }
 }
 
 /// Facts about a machine as text, such as `cores 2, Rust 1.95.0`.

@@ -59,7 +59,7 @@ fn machine(results: &Results) -> String {
     text
 }
 
-/// A table with the median of each figure. It omits lines that were not measured.
+/// A table with texts, and the median of each figure. It omits lines that were not measured.
 pub fn markdown(table: &Table, results: &Results) -> String {
     let mut heads = vec![table.head.as_str()];
     heads.extend(table.columns.iter().map(|(head, _)| head.as_str()));
@@ -73,8 +73,10 @@ pub fn markdown(table: &Table, results: &Results) -> String {
         let mut cells = vec![line.what.clone()];
         for (_, key) in &table.columns {
             let of = line.of(key);
-            let found = summary(&results.series(&of));
-            cells.push(found.map_or_else(String::new, |found| cell(&of, found, table.spread)));
+            cells.push(match summary(&results.series(&of)) {
+                Some(found) => cell(&of, found, table.spread),
+                None => results.text(&of).unwrap_or_default().to_owned(),
+            });
         }
         if cells[1..].iter().all(String::is_empty) {
             continue;
@@ -284,6 +286,17 @@ mod tests {
         let (median, min) = (610.0, 609.9);
         let shown = |max| cell("w/a items_per_s", Summary { median, min, max }, true);
         assert_eq!([610.2, 701.0].map(shown), ["610/s", "610/s (610–701)"]);
+    }
+
+    #[test]
+    fn a_ranking_names_what_it_measured() {
+        let mut results = Results::default();
+        let worst = json!({"limits": "a × b", "request": "`GET /`", "longest_us": 61_000});
+        results.add("stalls/headcount", 1, json!({ "worst": [worst] }));
+        let plan = Plan::read().expect("a plan");
+        let text = markdown(plan.table("stalls").expect("a table"), &results);
+        let line = "---|\n| 1 | a × b | `GET /` | 61 ms |  |  |\n";
+        assert!(text.ends_with(line), "{text}");
     }
 
     #[test]
