@@ -4,12 +4,15 @@
 //! there is a void. A version that counts in no meter never will, and is dropped. So adding
 //! versions is commutative and idempotent.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-use super::{VALUES_MAX, Version};
+use super::{VALUES_MAX, Version, VersionParts};
 use crate::Horizon;
 
 /// The revision of each meter of an id whose counting version has expired.
@@ -26,9 +29,50 @@ enum Known {
     Nothing,
     /// A void, or a version that counts in all meters of the id.
     One(Version),
-    /// The winning version of each meter. The number of meters is unbounded, so adding a version
-    /// must not iterate over all of them.
-    Many(BTreeMap<Box<str>, Version>),
+    /// Shared, because a copy would take time for each meter.
+    Many(Arc<Winners>),
+}
+
+/// Several versions that count. The number of meters is unbounded, so adding a version must not
+/// iterate over all of them, and listing the versions must not search for each meter.
+#[derive(Debug, Clone, Default)]
+struct Winners {
+    by_meter: BTreeMap<Box<str>, Version>,
+    /// The versions in `by_meter` by their texts, each with the number of meters that it counts in.
+    by_text: BTreeMap<Arc<str>, (Version, usize)>,
+}
+
+impl Winners {
+    /// Lets `version` count in each meter where it sorts first. See [`Versions::add`] for `count`.
+    fn add(&mut self, version: &Version, mut count: impl FnMut(&str, &Version, i8)) {
+        let (mut won, mut beaten) = (0, None);
+        for meter in version.meters() {
+            // Meters usually share their rival, and a comparison parses both versions.
+            let beats = |rival: &Version| beaten.as_ref() == Some(rival) || version < rival;
+            match self.by_meter.entry(meter.into()) {
+                Entry::Vacant(vacant) => _ = vacant.insert(version.clone()),
+                Entry::Occupied(mut current) if beats(current.get()) => {
+                    let displaced = beaten.insert(current.insert(version.clone()));
+                    count(meter, displaced, -1);
+                    self.release(displaced);
+                }
+                Entry::Occupied(_) => continue,
+            }
+            count(meter, version, 1);
+            won += 1;
+        }
+        if won > 0 {
+            (self.by_text).insert(Arc::clone(&version.0), (version.clone(), won));
+        }
+    }
+
+    /// Notes that `version` counts in one meter less.
+    fn release(&mut self, version: &Version) {
+        match self.by_text.get_mut(version.as_str()) {
+            Some((_, meters)) if *meters > 1 => *meters -= 1,
+            _ => _ = self.by_text.remove(version.as_str()),
+        }
+    }
 }
 
 /// Why a posted reading may not count as it was sent.
@@ -82,49 +126,56 @@ impl Versions {
     /// The versions, ascending.
     #[must_use]
     pub fn all(&self) -> SmallVec<[&Version; 1]> {
-        let mut all = SmallVec::from_iter(self.unordered());
-        all.sort_unstable();
+        let mut all = SmallVec::<[_; 1]>::from_iter(self.unordered());
+        // Comparing two versions parses both. The start of the order decides most comparisons.
+        all.sort_by_cached_key(|&version| {
+            let parts = version.parts();
+            (
+                Reverse(parts.revision),
+                parts.time_ms,
+                parts.values().next(),
+                version,
+            )
+        });
         all
     }
 
     /// The versions in any order, each once. Cheaper than [`Self::all`].
     pub fn unordered(&self) -> impl Iterator<Item = &Version> {
         let (one, many) = self.one_or_many();
-        let firsts = many.into_iter().flatten().filter(|(meter, version)| {
-            let mut counting = version
-                .meters()
-                .filter(|meter| self.counts_in(meter, version));
-            counting.next() == Some(meter)
-        });
-        one.into_iter().chain(firsts.map(|(_, version)| version))
+        let many = many.into_iter().flat_map(|many| many.by_text.values());
+        one.into_iter().chain(many.map(|(version, _)| version))
     }
 
     /// The entries of a list: each version with only the values that count. A void has none.
     pub fn entries(&self) -> impl Iterator<Item = Version> {
-        self.unordered().filter_map(|version| match self.0 {
-            Known::One(_) => (!version.is_void()).then(|| version.clone()),
-            _ => version.only_in(|meter| self.counts_in(meter, version)),
-        })
+        let (one, many) = self.one_or_many();
+        let many = many.into_iter().flat_map(|many| many.by_text.values());
+        let many = many.filter_map(|(version, meters)| {
+            if *meters == version.meters().count() {
+                return Some(version.clone());
+            }
+            version.only_in(|meter| self.in_meter(meter) == Some(version))
+        });
+        let one = one.filter(|only| !only.is_void());
+        one.cloned().into_iter().chain(many)
     }
 
     /// Whether `version` is one of the kept versions.
     #[must_use]
     pub fn has(&self, version: &Version) -> bool {
         match &self.0 {
+            Known::Nothing => false,
             Known::One(only) => only == version,
-            _ => version.meters().any(|meter| self.counts_in(meter, version)),
+            Known::Many(many) => many.by_text.contains_key(version.as_str()),
         }
     }
 
-    fn counts_in(&self, meter: &str, version: &Version) -> bool {
-        self.in_meter(meter) == Some(version)
-    }
-
-    fn one_or_many(&self) -> (Option<&Version>, Option<&BTreeMap<Box<str>, Version>>) {
+    fn one_or_many(&self) -> (Option<&Version>, Option<&Winners>) {
         match &self.0 {
             Known::Nothing => (None, None),
             Known::One(only) => (Some(only), None),
-            Known::Many(by_meter) => (None, Some(by_meter)),
+            Known::Many(many) => (None, Some(many)),
         }
     }
 
@@ -147,16 +198,18 @@ impl Versions {
         let one = one.flat_map(|version| version.meters().map(move |meter| (meter, version)));
         one.chain(
             many.into_iter()
-                .flatten()
+                .flat_map(|many| &many.by_meter)
                 .map(|(meter, version)| (&**meter, version)),
         )
     }
 
-    fn in_meter(&self, meter: &str) -> Option<&Version> {
+    /// The version that counts in `meter`. Unlike [`Self::counting`], it visits no other meters.
+    #[must_use]
+    pub fn in_meter(&self, meter: &str) -> Option<&Version> {
         match &self.0 {
             Known::Nothing => None,
             Known::One(only) => only.meters().any(|name| name == meter).then_some(only),
-            Known::Many(by_meter) => by_meter.get(meter),
+            Known::Many(many) => many.by_meter.get(meter),
         }
     }
 
@@ -213,15 +266,13 @@ impl Versions {
     /// Separates the expired meters from the others, for a lookup.
     #[must_use]
     pub fn split_expired(&self, horizon: Horizon) -> (Self, ExpiredRevisions) {
-        let expired = self.expired(horizon);
-        let expired: ExpiredRevisions = expired
-            .map(|(meter, revision)| (meter.to_owned(), revision))
-            .collect();
-        if expired.is_empty() {
-            return (self.clone(), expired);
+        if !self.unordered().any(|version| horizon.expires(version)) {
+            return (self.clone(), ExpiredRevisions::new());
         }
+        let expired = self.expired(horizon);
+        let expired = expired.map(|(meter, revision)| (meter.to_owned(), revision));
         let kept = self.entries().filter(|entry| !horizon.expires(entry));
-        (Vec::from_iter(kept).into(), expired)
+        (Vec::from_iter(kept).into(), expired.collect())
     }
 
     /// Whether `version` [contradicts](super::VersionParts::contradicts) a kept version, which
@@ -234,13 +285,18 @@ impl Versions {
     /// Like [`Self::is_contradicted_by`], but an expired version contradicts nothing.
     #[must_use]
     pub fn is_contradicted_at(&self, version: &Version, horizon: Horizon) -> bool {
-        let rivals = || version.meters().filter_map(|meter| self.in_meter(meter));
-        let is_contradicted = |rival: &Version| {
+        let mut rivals = version.meters().filter_map(|meter| self.in_meter(meter));
+        let contradicts = |rival: &Version| {
             rival != version
                 && !horizon.expires(rival)
                 && rival.parts().contradicts(version.parts())
         };
-        !self.is_empty() && !horizon.expires(version) && rivals().any(is_contradicted)
+        let mut previous = None;
+        let is_contradicted = |rival| {
+            let is_checked = previous.replace(rival) == Some(rival);
+            !is_checked && contradicts(rival)
+        };
+        !self.is_empty() && !horizon.expires(version) && rivals.any(is_contradicted)
     }
 
     /// Why `version` may not count as sent if it is added now. A different timestamp alone is a
@@ -261,10 +317,14 @@ impl Versions {
             return Some(Miss::Voided);
         }
         let (sent, mut found) = (version.parts(), None);
+        let (mut parsed, mut known) = (None, VersionParts::default());
         for (meter, value) in sent.values() {
-            let Some(known) = self.in_meter(meter).map(Version::parts) else {
+            let Some(rival) = self.in_meter(meter) else {
                 continue;
             };
+            if parsed != Some(rival) {
+                (parsed, known) = (Some(rival), rival.parts());
+            }
             let is_same =
                 || known.value(meter) == Some(value) && known.dimensions().eq(sent.dimensions());
             if known.revision > sent.revision {
@@ -293,20 +353,14 @@ impl Versions {
             self.0 = Known::One(version.clone());
             return;
         }
-        let mut by_meter = match std::mem::take(&mut self.0) {
-            Known::Many(by_meter) => by_meter,
-            few => (Self(few).counting())
-                .map(|(meter, current)| (meter.into(), current.clone()))
-                .collect(),
-        };
-        for meter in version.meters() {
-            if by_meter.get(meter).is_none_or(|current| version < current) {
-                let rival = by_meter.insert(meter.into(), version.clone());
-                rival.inspect(|displaced| count(meter, displaced, -1));
-                count(meter, version, 1);
-            }
+        if let Known::One(only) = &self.0 {
+            let mut many = Winners::default();
+            many.add(only, |_, _, _| {});
+            self.0 = Known::Many(Arc::new(many));
         }
-        self.0 = Known::Many(by_meter);
+        if let Known::Many(many) = &mut self.0 {
+            Arc::make_mut(many).add(version, count);
+        }
     }
 
     /// Adds all versions of `other`.
@@ -355,6 +409,8 @@ impl From<Versions> for Vec<Version> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use proptest::prelude::*;
 
     use super::*;
@@ -390,7 +446,19 @@ mod tests {
             let meters = ["a", "b", "c"].into_iter().filter(|_| !all.contains(&Version::void()));
             let expected =
                 meters.filter_map(|meter| Some(((meter.to_owned(), least(meter)?.clone()), 1)));
-            prop_assert_eq!(counted, BTreeMap::from_iter(expected));
+            let expected = BTreeMap::from_iter(expected);
+            let counts = |meter: &str, version: &Version| {
+                expected.contains_key(&(meter.to_owned(), version.clone()))
+            };
+            let mut kept = Vec::from_iter(expected.keys().map(|(_, version)| version));
+            kept.extend(all.iter().find(|version| version.is_void()));
+            kept.sort();
+            kept.dedup();
+            prop_assert_eq!(&versions.all()[..], &kept[..]);
+            prop_assert!(all.iter().all(|it| versions.has(it) == kept.contains(&it)));
+            let entries = kept.iter().filter_map(|it| it.only_in(|meter| counts(meter, it)));
+            prop_assert_eq!(BTreeSet::from_iter(versions.entries()), entries.collect());
+            prop_assert_eq!(counted, expected);
             prop_assert_eq!(&versions, &Versions::from(Vec::from(versions.clone())));
             prop_assert_eq!(versions, Versions::from(Vec::from_iter(all.into_iter().rev())));
         }
