@@ -125,13 +125,8 @@ impl Items {
     fn meters(&self, horizon: Horizon) -> Meters {
         let mut meters = Meters::default();
         for ((tenant, hash), record) in &self.readings {
-            meters.apply(&Change {
-                tenant: tenant.clone(),
-                hash: *hash,
-                before: Record::default(),
-                after: record.clone(),
-                horizon,
-            });
+            let id = (tenant.clone(), *hash);
+            meters.apply(&Change::new(id, Record::default(), record.clone(), horizon));
         }
         meters
     }

@@ -227,6 +227,8 @@ pub(super) fn decode_dimension(bytes: &[u8], rows: usize) -> Option<(Texts, Shor
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use proptest::prelude::*;
 
     use super::*;
@@ -234,6 +236,7 @@ mod tests {
     use crate::disk::chunk::projection::{Projection, Wanted};
     use crate::disk::chunk::record::Record;
     use crate::disk::chunk::rows::ForLookups;
+    use crate::disk::chunk::stored_record::StoredRecord;
     use crate::disk::chunk::summary::Field;
     use headcount_model::{Decimal, ItemHash, Version};
 
@@ -288,15 +291,16 @@ mod tests {
             }
             chunk.sort(Kind::Record);
             Encoder::default().encode(&chunk.split(), Kind::Record, &mut bytes);
-            let intact = ForLookups.decode(&bytes, Kind::Record).expect("decoded");
+            let intact = Arc::new(ForLookups.decode(&bytes, Kind::Record).expect("decoded"));
             *at.get_mut(&mut bytes) = byte;
-            let damaged = ForLookups.decode(&bytes, Kind::Record);
+            let damaged = ForLookups.decode(&bytes, Kind::Record).map(Arc::new);
             for hash in ('a'..='q').map(|id| ItemHash::of_id(&id.to_string())) {
-                let (mut found, mut expected) = (Record::default(), Record::default());
+                let (mut found, mut expected) = (StoredRecord::default(), Record::default());
                 chunk.rows().filter(|row| row.hash == hash).for_each(|row| expected.add_row(&row));
-                intact.add_record(hash, &mut found).expect("intact");
-                prop_assert_eq!(&found, &expected);
-                damaged.as_ref().and_then(|damaged| damaged.add_record(hash, &mut found));
+                found.add_chunk(Arc::clone(&intact), hash).expect("intact");
+                prop_assert_eq!(found.clone().into_whole(), expected);
+                damaged.clone().and_then(|damaged| found.add_chunk(damaged, hash));
+                found.into_whole();
             }
         }
 

@@ -10,20 +10,24 @@
 
 pub(crate) mod amounts;
 pub(crate) mod codec;
+mod dictionary;
 pub(crate) mod dimensions;
 mod legacy;
 mod numbers;
 pub(crate) mod projection;
 pub(crate) mod record;
 pub(crate) mod rows;
+pub(crate) mod stored_record;
 pub(crate) mod summary;
 pub(crate) mod texts;
 
 use std::cmp::Ordering;
 use std::ops::Range;
 
-use crate::util::hash::{STORED_SEEDS, name_hash};
-use headcount_model::{ITEM_ID_CHARS_MAX, ItemHash, Version, VersionParts, names_in};
+use self::dictionary::Dictionary;
+use headcount_model::{
+    Decimal, ITEM_ID_CHARS_MAX, ItemHash, Version, VersionParts, names_in, texts_in,
+};
 
 /// The maximum size of an id.
 const ID_BYTES_MAX: usize = 4 * ITEM_ID_CHARS_MAX;
@@ -166,6 +170,22 @@ impl<'c> ChunkRow<'c> {
         }
     }
 
+    /// The order of the rows' [versions](Version), without building them. Neither may be a void.
+    fn cmp_versions(&self, other: &ChunkRow<'_>) -> Ordering {
+        (other.revision.cmp(&self.revision))
+            .then(self.time_ms.cmp(&other.time_ms))
+            .then_with(|| self.values().cmp(other.values()))
+            .then_with(|| self.dimensions().cmp(other.dimensions()))
+    }
+
+    fn values(&self) -> impl Iterator<Item = (&str, Decimal)> {
+        meters_of(self.shape).zip(amounts::all(self.amounts))
+    }
+
+    fn dimensions(&self) -> impl Iterator<Item = (&str, &str)> {
+        names_of(self.shape).zip(texts_in(self.texts))
+    }
+
     pub(crate) fn version(&self) -> Version {
         let values = amounts::all(self.amounts);
         Version::from_shape(
@@ -201,23 +221,6 @@ pub(crate) struct Chunk {
     /// Shapes, dimensions and ids.
     texts: String,
     amounts: Vec<u8>,
-}
-
-/// For each text, a hash that speeds up the search, and a range of the chunk's texts. A chunk is
-/// too small for a hash table to pay off.
-type Dictionary = Vec<(u32, Range<u32>)>;
-
-/// The index of `text`, which is added if it is absent.
-fn intern(dictionary: &mut Dictionary, texts: &mut String, text: &str) -> usize {
-    let (hash, start) = (name_hash(text, STORED_SEEDS) as u32, texts.len() as u32);
-    let found = dictionary
-        .iter()
-        .position(|(other, at)| *other == hash && texts[wide(at)] == *text);
-    found.unwrap_or_else(|| {
-        texts.push_str(text);
-        dictionary.push((hash, start..texts.len() as u32));
-        dictionary.len() - 1
-    })
 }
 
 #[inline]
@@ -265,7 +268,8 @@ impl Chunk {
     #[inline]
     pub(crate) fn memory_bytes(&self) -> usize {
         self.slots.capacity() * size_of::<Slot>()
-            + (self.shapes.capacity() + self.shared.capacity()) * size_of::<(u32, Range<u32>)>()
+            + self.shapes.memory_bytes()
+            + self.shared.memory_bytes()
             + self.texts.capacity()
             + self.amounts.capacity()
     }
@@ -306,7 +310,7 @@ impl Chunk {
 
     #[inline]
     fn shape(&self, index: usize) -> &str {
-        &self.texts[wide(&self.shapes[index].1)]
+        &self.texts[wide(self.shapes.range(index))]
     }
 
     /// The signed number of values in a chunk of lines.
@@ -354,8 +358,8 @@ impl Chunk {
         if texts.len() < SHARED_BYTES_MIN {
             return self.push_text(texts);
         }
-        let index = intern(&mut self.shared, &mut self.texts, texts);
-        self.shared[index].1.clone()
+        let index = self.shared.intern(&mut self.texts, texts);
+        self.shared.range(index).clone()
     }
 
     /// The index of `shape`, added if absent. Most rows have the shape of the previous row.
@@ -363,7 +367,7 @@ impl Chunk {
     fn index_of(&mut self, shape: &str) -> u32 {
         let previous = self.slots.last().map(|slot| slot.shape);
         let same = previous.filter(|index| self.shape(*index as usize) == shape);
-        same.unwrap_or_else(|| intern(&mut self.shapes, &mut self.texts, shape) as u32)
+        same.unwrap_or_else(|| self.shapes.intern(&mut self.texts, shape) as u32)
     }
 
     /// Computes the hashes of the rows that have an id.

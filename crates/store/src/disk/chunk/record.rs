@@ -7,7 +7,7 @@
 //! A record whose versions have all expired gets no id text written. Until a purge, a union still
 //! has the text of its older rows.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use smallvec::SmallVec;
 
@@ -21,6 +21,8 @@ use headcount_model::{
 pub(crate) struct Record {
     id: Option<Arc<str>>,
     pub(crate) versions: Versions,
+    /// Whether it has only [the part](super::stored_record) that some readings can change.
+    pub(crate) is_partial: bool,
 }
 
 impl Record {
@@ -31,7 +33,7 @@ impl Record {
 
     /// Whether `id` replaces the stored id text. On a hash collision the smaller text wins, so that
     /// replicas still agree.
-    fn yields_to_id(&self, id: &str) -> bool {
+    pub(super) fn yields_to_id(&self, id: &str) -> bool {
         !id.is_empty()
             && !self.versions.is_void()
             && self.id.as_deref().is_none_or(|known| id < known)
@@ -75,7 +77,13 @@ impl Record {
         self.versions.extend([version.clone()]);
         if self.versions.is_void() {
             self.id = None;
-        } else if self.yields_to_id(id) {
+        }
+        self.add_id(id);
+    }
+
+    #[inline]
+    pub(super) fn add_id(&mut self, id: &str) {
+        if self.yields_to_id(id) {
             self.id = Some(id.into());
         }
     }
@@ -117,12 +125,85 @@ pub(crate) struct Change {
     pub(crate) hash: ItemHash,
     pub(crate) before: Record,
     pub(crate) after: Record,
-    pub(crate) horizon: Horizon,
+    horizon: Horizon,
+    effect: OnceLock<Effect>,
+}
+
+/// The difference between the two records of a change.
+struct Effect {
+    lines: SmallVec<[(Version, i64); 2]>,
+    new: SmallVec<[Version; 1]>,
+    /// Whether the new versions are stored with the id text.
+    has_id: bool,
+    /// The versions that count no more, sorted by text.
+    superseded: SmallVec<[Version; 1]>,
 }
 
 impl Change {
+    pub(crate) fn new(
+        (tenant, hash): (TenantName, ItemHash),
+        before: Record,
+        after: Record,
+        horizon: Horizon,
+    ) -> Self {
+        Self {
+            tenant,
+            hash,
+            before,
+            after,
+            horizon,
+            effect: OnceLock::new(),
+        }
+    }
+
+    fn effect(&self) -> &Effect {
+        self.effect.get_or_init(|| {
+            let mut lines = SmallVec::new();
+            self.compare_entries(|entry, sign| lines.push((entry.clone(), sign)));
+            let known = self.before.versions.unordered();
+            let lost = known.filter(|version| !self.after.versions.has(version));
+            let mut superseded = SmallVec::<[_; 1]>::from_iter(lost.cloned());
+            superseded.sort_unstable_by(|one, other| one.as_str().cmp(other.as_str()));
+            let new = self.compare_versions();
+            // In a partial record, an older version may only seem to count.
+            let has_id = new.iter().any(|version| !self.horizon.expires(version))
+                || !self.after.is_partial && self.after.unexpired(self.horizon).is_some();
+            Effect {
+                lines,
+                new: new.into_iter().cloned().collect(),
+                has_id,
+                superseded,
+            }
+        })
+    }
+
+    /// Whether any stored version counts no more.
+    pub(crate) fn supersedes_any(&self) -> bool {
+        !self.effect().superseded.is_empty()
+    }
+
+    /// Whether lookups no longer need a stored row of the id.
+    pub(crate) fn supersedes(&self, row: &ChunkRow<'_>) -> bool {
+        let superseded = &self.effect().superseded;
+        // A version's text begins with its shape, so most rows need not be turned into versions.
+        let later = &superseded[superseded.partition_point(|lost| lost.as_str() < row.shape)..];
+        let has_shape = (later.first()).is_some_and(|lost| lost.as_str().starts_with(row.shape));
+        let is_lost = |own: Version| {
+            later
+                .binary_search_by_key(&own.as_str(), Version::as_str)
+                .is_ok()
+        };
+        // Versions outside a partial record may still need the id text, which stubs do not carry.
+        let keeps_id = || self.after.is_partial && !row.id.is_empty() && self.id().is_empty();
+        has_shape && is_lost(row.version()) && !keeps_id()
+    }
+
     /// The versions to store: the new ones and, if none of them can carry a new id text, one more.
-    pub(crate) fn new_versions(&self) -> SmallVec<[&Version; 1]> {
+    pub(crate) fn new_versions(&self) -> &[Version] {
+        &self.effect().new
+    }
+
+    fn compare_versions(&self) -> SmallVec<[&Version; 1]> {
         let all = self.after.versions.unordered();
         let mut new =
             SmallVec::<[_; 1]>::from_iter(all.filter(|version| !self.before.versions.has(version)));
@@ -149,14 +230,23 @@ impl Change {
 
     /// The id text to store with the new versions.
     pub(crate) fn id(&self) -> &str {
-        self.after
-            .unexpired(self.horizon)
-            .map_or("", |_| self.after.id())
+        if self.effect().has_id {
+            self.after.id()
+        } else {
+            ""
+        }
     }
 
     /// Passes the change's lines to `take`: removed entries with -1, added entries with 1. There
     /// are none before the horizon, where a purge may have removed the line to cancel.
     pub(crate) fn each_line(&self, mut take: impl FnMut(&Version, &str, i64)) {
+        for (entry, sign) in &self.effect().lines {
+            let record = if *sign < 0 { &self.before } else { &self.after };
+            take(entry, record.id(), *sign);
+        }
+    }
+
+    fn compare_entries(&self, mut take: impl FnMut(&Version, i64)) {
         let [before, after] = [&self.before, &self.after].map(|record| {
             let mut entries = SmallVec::<[_; 1]>::from_iter(record.versions.entries());
             entries.retain(|entry| !self.horizon.expires(entry));
@@ -169,7 +259,7 @@ impl Change {
             for entry in entries {
                 let found = || others.binary_search_by_key(&entry.as_str(), Version::as_str);
                 if id != other_id || found().is_err() {
-                    take(entry, id, sign);
+                    take(entry, sign);
                 }
             }
         }
@@ -223,24 +313,44 @@ impl StagedChange {
         }
     }
 
+    /// Compares the records now, so that the commit need not do it under its lock.
+    #[inline]
+    pub(crate) fn prepare(&self) {
+        if let Self::Other(change) = self {
+            change.effect();
+        }
+    }
+
+    /// Whether further readings of the id may need [another part](Self::extend) of its record.
+    pub(crate) fn is_partial(&self) -> bool {
+        matches!(self, Self::Other(change) if change.before.is_partial)
+    }
+
+    /// Adds another part of the committed record.
+    pub(crate) fn extend(&mut self, part: &Record) {
+        if let Self::Other(change) = self {
+            change.effect.take();
+            for record in [&mut change.before, &mut change.after] {
+                record.absorb(part);
+                record.is_partial = part.is_partial;
+            }
+        }
+    }
+
     /// Edits the record that the id will have.
     pub(crate) fn update(&mut self, horizon: Horizon, edit: impl FnOnce(&mut Record)) {
         match self {
             Self::Other(change) => {
                 change.horizon = horizon;
+                change.effect.take();
                 edit(&mut change.after);
             }
             Self::First(tenant, first) => {
                 let ((version, id), mut after) = (first.texts(), Record::default());
                 after.add(&Version::trusted(version), id);
                 edit(&mut after);
-                *self = Self::Other(Box::new(Change {
-                    tenant: tenant.clone(),
-                    hash: first.hash,
-                    before: Record::default(),
-                    after,
-                    horizon,
-                }));
+                let id = (tenant.clone(), first.hash);
+                *self = Self::Other(Box::new(Change::new(id, Record::default(), after, horizon)));
             }
         }
     }

@@ -8,7 +8,7 @@ use std::ops::Range;
 use super::codec::{Columns, Decoder, FixedColumns, decode_dimension, is_legacy};
 use super::dimensions::{ColumnsOf, Schema};
 use super::numbers::{Short, take_bytes};
-use super::record::Record;
+use super::stored_record::NARROW_ROWS_MAX;
 use super::texts::Texts;
 use super::{Chunk, ChunkRow, ID_BYTES_MAX, Kind, NO_HASH, amounts};
 use crate::util::bytes::Cursor;
@@ -157,20 +157,30 @@ impl Decoder for ForLookups {
 }
 
 impl Searchable {
-    /// Merges the rows with `hash` into `record`; `None` if the chunk is malformed.
-    pub(crate) fn add_record(&self, hash: ItemHash, record: &mut Record) -> Option<()> {
+    /// The positions of the rows with `hash`.
+    pub(super) fn rows_of(&self, hash: ItemHash) -> Range<usize> {
+        match self {
+            Self::Columns(columns, _) => {
+                equal_range(columns.hashes.len(), hash, |at| columns.hash(at))
+            }
+            Self::Legacy(chunk) => equal_range(chunk.len(), hash, |at| chunk.slots[at].hash),
+        }
+    }
+
+    /// Passes `rows` to `take`; `None` if the chunk is malformed.
+    pub(super) fn each_row(
+        &self,
+        rows: Range<usize>,
+        mut take: impl FnMut(&ChunkRow<'_>),
+    ) -> Option<()> {
         match self {
             Self::Columns(columns, packed) => {
-                let found = equal_range(columns.hashes.len(), hash, |at| columns.hash(at));
-                columns.each_row(found, packed, |row| {
-                    record.add_row(row);
+                columns.each_row(rows, packed, |row| {
+                    take(row);
                     Some(())
                 })?;
             }
-            Self::Legacy(chunk) => {
-                let found = equal_range(chunk.len(), hash, |at| chunk.slots[at].hash);
-                found.for_each(|at| record.add_row(&chunk.row(at)));
-            }
+            Self::Legacy(chunk) => rows.for_each(|at| take(&chunk.row(at))),
         }
         Some(())
     }
@@ -178,17 +188,22 @@ impl Searchable {
 
 /// Binary-searches `rows` rows for `hash`, so that only the probed ids are hashed.
 fn equal_range(rows: usize, hash: ItemHash, hash_of: impl Fn(usize) -> ItemHash) -> Range<usize> {
-    let (mut first, mut end) = (0, rows);
-    while first < end {
-        let middle = first.midpoint(end);
-        if hash_of(middle) < hash {
-            first = middle + 1;
+    let first = partition_point(0..rows, |at| hash_of(at) < hash);
+    // Most ids have one row, so the end is usually near.
+    let near = first..rows.min(first + NARROW_ROWS_MAX);
+    let end = near.clone().find(|at| hash_of(*at) != hash);
+    first..end.unwrap_or_else(|| partition_point(near.end..rows, |at| hash_of(at) == hash))
+}
+
+/// The first of `rows` that does not satisfy `is_before`, or their end.
+fn partition_point(mut rows: Range<usize>, is_before: impl Fn(usize) -> bool) -> usize {
+    while !rows.is_empty() {
+        let middle = rows.start.midpoint(rows.end);
+        if is_before(middle) {
+            rows.start = middle + 1;
         } else {
-            end = middle;
+            rows.end = middle;
         }
     }
-    first
-        ..(first..rows)
-            .find(|at| hash_of(*at) != hash)
-            .unwrap_or(rows)
+    rows.start
 }

@@ -242,13 +242,18 @@ impl Summary {
         self.times_ms = Some((first_ms, last.time_ms));
         self.lines += slots.len();
         self.has_negative |= slots.iter().any(|slot| slot.count < 0);
+        let groups_max = GROUPS_MAX.min(self.lines.max(STRETCH_LINES_MIN) / LINES_PER_GROUP_MIN);
+        if lines.chunk.shapes.len() > groups_max && self.grouping.detail == Detail::Dimensions {
+            // Each shape is a group, so dropping dimensions one by one cannot be enough.
+            self.grouping.detail = Detail::Meters;
+            self.regroup();
+        }
         for (name, column) in lines.schema.names.iter().zip(&lines.columns) {
             if self.grouping.keeps(name) {
                 let most = self.cardinalities.entry((*name).to_owned()).or_default();
                 *most = column.dictionary.texts.len().max(*most);
             }
         }
-        let groups_max = GROUPS_MAX.min(self.lines.max(STRETCH_LINES_MIN) / LINES_PER_GROUP_MIN);
         while self.grouping.detail > Detail::Nothing {
             if let Some(numbers) = self.grouping.number(lines, groups_max) {
                 self.add_numbered(lines, &numbers);
@@ -316,6 +321,10 @@ impl Summary {
             _ if *detail == Detail::Dimensions => *detail = Detail::Meters,
             _ => *detail = Detail::Nothing,
         }
+        self.regroup();
+    }
+
+    fn regroup(&mut self) {
         for ((shape, texts), totals) in std::mem::take(&mut self.groups) {
             self.add_totals(&shape, &texts, totals);
         }

@@ -3,8 +3,8 @@
 //! Invariant: a reading's effect is computed against all memtables and runs of the store.
 
 use super::shared::Shared;
-use crate::disk::chunk::record::Change;
-use crate::disk::meters::facts::Facts;
+use crate::disk::chunk::record::{Change, Record};
+use crate::disk::meters::facts::{Fact, Facts};
 use crate::disk::meters::lookup::RecordLookup;
 use crate::disk::meters::records::IdRecord;
 use crate::disk::meters::spill::{Spill, SpillConfig};
@@ -47,8 +47,14 @@ impl IngestReadings {
         let mut lookup = RecordLookup::new(&version.runs);
         let horizon = shared.committed.read().horizon();
         for facts in facts.by_id() {
-            let stored =
-                version.with_memtables(|memtables| facts.look_up(&mut lookup, memtables))?;
+            let (tenant, hash) = (facts.tenant, facts.hash);
+            let stored = version.with_memtables(|all| lookup.find(all, tenant, hash))?;
+            // Keeping a redundant void costs less than building a wide record to find out.
+            let stored = if stored.is_wide() && facts.all.iter().any(Fact::is_void) {
+                Record::default()
+            } else {
+                facts.part_of(stored, horizon)
+            };
             if let Some(change) = facts.applied_to(stored, horizon) {
                 self.kept.memory.keep(&change);
                 shared.flush_if_full(&mut self.kept)?;
@@ -73,21 +79,22 @@ impl IngestReadings {
                 .into_iter()
                 .filter(|record| !erased.hides(&record.tenant))
             {
-                let IdRecord { tenant, hash, .. } = &arrived;
-                let before = lookup.find(&[], tenant, *hash)?;
+                let IdRecord {
+                    tenant,
+                    hash,
+                    record,
+                } = arrived;
+                let incoming = (record.versions.unordered()).map(|new| (new.clone(), record.id()));
+                let stored = lookup.find(&[], &tenant, hash)?;
+                let before = stored.into_part_for(incoming, horizon);
                 let mut after = before.clone();
                 // Ascending, so that a version that loses to a stub brings no id text.
-                for version in arrived.record.versions.all() {
-                    after.accept(version, arrived.record.id(), horizon);
+                for version in record.versions.all() {
+                    after.accept(version, record.id(), horizon);
                 }
                 if after != before {
-                    changes.memory.apply(&Change {
-                        tenant: arrived.tenant,
-                        hash: arrived.hash,
-                        before,
-                        after,
-                        horizon,
-                    });
+                    let change = Change::new((tenant, hash), before, after, horizon);
+                    changes.memory.apply(&change);
                     shared.flush_if_full(&mut changes)?;
                 }
             }

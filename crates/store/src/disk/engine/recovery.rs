@@ -4,6 +4,7 @@
 //! opening reads of it was found intact. Damage that a crash cannot explain is rejected, never
 //! repaired.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
@@ -30,7 +31,7 @@ use crate::state::checkpoint::{self, Image};
 use crate::state::key_totals::KeyTotals;
 use crate::{CommittedState, Key, StoreError, StoreShape};
 use headcount_model::plural::{counted, counted_as};
-use headcount_model::{GroupName, ItemHash};
+use headcount_model::{GroupName, Horizon, ItemHash};
 
 /// Opens the store in `files`, or makes a new one if there is none. Returns its state, and the
 /// journal, which continues after the last commit.
@@ -322,6 +323,21 @@ struct Replay<'r> {
     /// The last commits whose ledger rows and lines, respectively, are in runs and need no replay.
     derived: u64,
     lines_derived: u64,
+    deferred: Deferred,
+}
+
+/// The most readings that a replay defers.
+const DEFERRED_MAX: usize = if cfg!(test) { 8 } else { 4_096 };
+
+/// Readings of [wide ids](crate::disk::chunk::stored_record) from consecutive commits. They are
+/// replayed together, because each lookup of such an id reads all its rows.
+#[derive(Default)]
+struct Deferred {
+    wide_ids: BTreeSet<ItemHash>,
+    readings: Vec<(GroupName, ItemHash)>,
+    /// What all their commits have in common.
+    horizon: Horizon,
+    with_lines: bool,
 }
 
 impl<'r> Replay<'r> {
@@ -342,6 +358,7 @@ impl<'r> Replay<'r> {
             base: manifest.commit.saturating_add(1),
             derived: manifest.derived.unwrap_or(u64::MAX),
             lines_derived: manifest.lines_derived.unwrap_or(u64::MAX),
+            deferred: Deferred::default(),
         }
     }
 
@@ -355,6 +372,7 @@ impl<'r> Replay<'r> {
         let mut reader = self.segment(files, self.first_segment)?;
         let mut image = None;
         for segment in self.first_segment.saturating_add(1)..=last {
+            self.apply_deferred()?;
             self.freeze();
             image = Some(Image::of(&self.committed, self.base.saturating_sub(1)));
             let next = SegmentReader::open(files, segment)?;
@@ -364,6 +382,7 @@ impl<'r> Replay<'r> {
             }
             reader = self.segment(files, segment)?;
         }
+        self.apply_deferred()?;
         let flush = self.frozen.take().zip(image).map(|(keys, image)| Flush {
             memtable: Arc::new(RwLock::new(keys)),
             image,
@@ -413,15 +432,42 @@ impl<'r> Replay<'r> {
         readings: &[(GroupName, ItemHash)],
         with_lines: bool,
     ) -> Result<(), StoreError> {
+        let horizon = self.committed.horizon();
+        if (self.deferred.horizon, self.deferred.with_lines) != (horizon, with_lines)
+            || self.deferred.readings.len() >= DEFERRED_MAX
+        {
+            self.apply_deferred()?;
+            (self.deferred.horizon, self.deferred.with_lines) = (horizon, with_lines);
+        }
+        let (later, now): (Vec<_>, Vec<_>) =
+            (readings.iter()).partition(|(_, hash)| self.deferred.wide_ids.contains(hash));
+        self.deferred.readings.extend(later.into_iter().cloned());
+        self.apply_facts(&Facts::new(
+            now.into_iter().map(|(group, hash)| (group, *hash)),
+        ))
+    }
+
+    fn apply_deferred(&mut self) -> Result<(), StoreError> {
+        let readings = std::mem::take(&mut self.deferred.readings);
+        self.apply_facts(&Facts::new(
+            readings.iter().map(|(group, hash)| (group, *hash)),
+        ))
+    }
+
+    fn apply_facts(&mut self, facts: &Facts<'_>) -> Result<(), StoreError> {
+        let (horizon, with_lines) = (self.deferred.horizon, self.deferred.with_lines);
         // Older records are needed only to derive lines.
         let mut lookup = RecordLookup::new(if with_lines { self.runs } else { &[] });
-        for facts in Facts::new(readings.iter().map(|(group, hash)| (group, *hash))).by_id() {
+        for facts in facts.by_id() {
             let older = self.frozen.iter().filter(|_| with_lines);
             let memtables =
                 SmallVec::<[_; 2]>::from_iter([&self.memtable].into_iter().chain(older));
-            let stored = facts.look_up(&mut lookup, &memtables)?;
+            let stored = facts.look_up(&mut lookup, &memtables, horizon)?;
             drop(memtables);
-            match facts.applied_to(stored, self.committed.horizon()) {
+            if stored.is_partial {
+                self.deferred.wide_ids.insert(facts.hash);
+            }
+            match facts.applied_to(stored, horizon) {
                 Some(change) if with_lines => self.memtable.meters.apply(&change),
                 Some(change) => self.memtable.meters.keep(&change),
                 None => {}

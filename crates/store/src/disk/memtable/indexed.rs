@@ -1,24 +1,30 @@
 //! One tenant's chunks in a memtable, with a hash index of their records.
 //!
-//! Invariant: each record row that may be live is in the index, or in an open chunk of lines.
+//! Invariant: each record row that may be live is in the index, in its overflow, or in an open
+//! chunk of lines.
 //!
 //! Nearly every reading is the first version of its id, whose record and line are the same row. A
 //! chunk of such lines also serves as their records, so a memtable holds 50 % more readings.
 //! Its rows are indexed when the chunk is full, because sorting moves them.
 
 use std::borrow::Borrow;
+use std::collections::BTreeSet;
 use std::hash::BuildHasher;
+use std::sync::Arc;
 
 use hashbrown::{DefaultHashBuilder, HashTable};
 
 use super::excerpt::{CHUNK_ROWS, TenantChunks};
-use crate::disk::chunk::record::{Change, FirstVersion, Record};
+use crate::disk::chunk::record::{Change, FirstVersion};
+use crate::disk::chunk::stored_record::{NARROW_ROWS_MAX, StoredRecord};
 use crate::disk::chunk::{Chunk, ChunkRow, Kind};
 use crate::disk::run::block;
 use headcount_model::{ItemHash, TenantName};
 
 /// The memory of a record besides its row: its slot in an index that is half full.
 const INDEXED_BYTES: usize = 12;
+/// The same for a record in the overflow, whose nodes are half full.
+const OVERFLOW_BYTES: usize = 2 * size_of::<(ItemHash, u32)>();
 /// The bit of a row's number that says that the row is among the lines.
 const IN_LINES: u32 = 1 << 31;
 
@@ -29,6 +35,9 @@ pub(super) struct IndexedChunks {
     /// The numbers of record rows, by the hashes of their ids.
     index: HashTable<u32>,
     hasher: DefaultHashBuilder,
+    /// The further rows of ids that have [`NARROW_ROWS_MAX`] in the index. A hash table would probe
+    /// all rows of an id to add one.
+    overflow: BTreeSet<(ItemHash, u32)>,
 }
 
 impl Borrow<TenantChunks> for IndexedChunks {
@@ -39,7 +48,7 @@ impl Borrow<TenantChunks> for IndexedChunks {
 
 /// The chunk that has the row with this number, and the row's position there.
 #[inline]
-fn locate(chunks: &TenantChunks, number: u32) -> (&Chunk, usize) {
+fn locate(chunks: &TenantChunks, number: u32) -> (&Arc<Chunk>, usize) {
     let row = (number & !IN_LINES) as usize;
     let chunk = match number & IN_LINES {
         0 => &chunks.records[row / CHUNK_ROWS],
@@ -61,12 +70,14 @@ impl IndexedChunks {
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
-        self.chunks.size.memory_bytes + self.index.len() * INDEXED_BYTES
+        self.chunks.size.memory_bytes
+            + self.index.len() * INDEXED_BYTES
+            + self.overflow.len() * OVERFLOW_BYTES
     }
 
     /// Adds the new versions of a change to the records.
     pub(super) fn add_versions(&mut self, change: &Change, buffer: &mut Vec<u8>) {
-        if !change.before.versions.is_empty() {
+        if change.supersedes_any() {
             self.forget_superseded(change);
         }
         for version in change.new_versions() {
@@ -118,7 +129,11 @@ impl IndexedChunks {
 
     fn push_record(&mut self, row: &ChunkRow<'_>) {
         let number = self.chunks.push_record(row);
-        self.index_row(number);
+        if self.indexed_rows(row.hash).count() < NARROW_ROWS_MAX {
+            self.index_row(number);
+        } else {
+            self.overflow.insert((row.hash, number));
+        }
     }
 
     #[inline]
@@ -142,8 +157,18 @@ impl IndexedChunks {
         rows.filter(move |(_, row)| row.hash == hash)
     }
 
-    /// Merges the rows of an id into `record`.
-    pub(super) fn add_record(&self, hash: ItemHash, record: &mut Record) {
+    fn overflow_of(&self, hash: ItemHash) -> impl Iterator<Item = u32> {
+        let rows = self.overflow.range((hash, 0)..=(hash, u32::MAX));
+        rows.map(|(_, number)| *number)
+    }
+
+    /// Adds the rows of an id to `stored`.
+    pub(super) fn add_record(&self, hash: ItemHash, stored: &mut StoredRecord) {
+        let wide = self
+            .overflow_of(hash)
+            .map(|number| locate(&self.chunks, number));
+        stored.add_wide(wide.map(|(chunk, at)| (Arc::clone(chunk), at)).collect());
+        let record = &mut stored.narrow;
         self.indexed_rows(hash)
             .for_each(|(_, row)| record.add_row(&row));
         if let Some(open) = self.chunks.open_lines(true) {
@@ -160,11 +185,18 @@ impl IndexedChunks {
             self.indexed_rows(change.hash),
             digest(&self.hasher, change.hash),
         );
-        let superseded = rows.filter(|(_, row)| !change.after.versions.has(&row.version()));
+        let superseded = rows.filter(|(_, row)| change.supersedes(row));
         for number in superseded.map(|(number, _)| number).collect::<Vec<_>>() {
             if let Ok(entry) = self.index.find_entry(digest, |indexed| *indexed == number) {
                 entry.remove();
             }
+        }
+        let superseded = self.overflow_of(change.hash).filter(|number| {
+            let (chunk, at) = locate(&self.chunks, *number);
+            change.supersedes(&chunk.row(at))
+        });
+        for number in superseded.collect::<Vec<_>>() {
+            self.overflow.remove(&(change.hash, number));
         }
     }
 }

@@ -14,7 +14,8 @@ use std::ops::Bound;
 use super::excerpt::{Content, Excerpt, Readings};
 use super::few::FewReadings;
 use super::indexed::IndexedChunks;
-use crate::disk::chunk::record::{Change, FirstVersion, Record, StagedChange};
+use crate::disk::chunk::record::{Change, FirstVersion, StagedChange};
+use crate::disk::chunk::stored_record::StoredRecord;
 use headcount_model::{ErasedTenants, ItemHash, MeterPageQuery, TenantName, TenantSpan};
 
 /// The memory overhead per tenant, including its entry in an excerpt but not its name or rows.
@@ -90,10 +91,15 @@ impl Meters {
         each.map(|(tenant, own)| own.run_bytes(tenant)).sum()
     }
 
-    /// Merges this memtable's rows of an id into `record`.
-    pub(crate) fn add_record(&self, tenant: &TenantName, hash: ItemHash, record: &mut Record) {
+    /// Adds this memtable's rows of an id to `record`.
+    pub(crate) fn add_record(
+        &self,
+        tenant: &TenantName,
+        hash: ItemHash,
+        record: &mut StoredRecord,
+    ) {
         match self.tenants.get(tenant) {
-            Some(Readings::Few(few)) => few.add_record(hash, record),
+            Some(Readings::Few(few)) => few.add_record(hash, &mut record.narrow),
             Some(Readings::Many(own)) => own.add_record(hash, record),
             None => {}
         }

@@ -17,6 +17,7 @@ use super::scanner::{Scanner, intersection};
 use super::work::{GivesUp, Stop, Work};
 use super::{list, page};
 use crate::disk::chunk::record::Record;
+use crate::disk::chunk::stored_record::StoredRecord;
 use crate::disk::memtable::excerpt::Excerpt;
 use crate::disk::memtable::meters::Meters;
 use crate::disk::run::Run;
@@ -49,7 +50,7 @@ pub(crate) struct Begun {
     /// The last tenant up to which all excerpts are complete; `None` if none was truncated.
     complete_to: Option<TenantName>,
     /// The memtables' part of the requested ids' records.
-    records: BTreeMap<ItemHash, Record>,
+    records: BTreeMap<ItemHash, StoredRecord>,
     ids: u64,
     /// The threads that read a page of many tenants; 0 for the calling thread.
     pub(crate) threads: usize,
@@ -189,7 +190,7 @@ impl Begun {
         let mut add_record = |tenant, hash: &ItemHash| {
             let mut record = self.records.remove(hash).unwrap_or_default();
             meters.add_record(tenant, *hash, &mut record);
-            if !record.versions.is_empty() {
+            if !record.is_empty() {
                 self.records.insert(*hash, record);
             }
         };
@@ -225,6 +226,7 @@ impl Begun {
             _ => return self.quick_page(tenant, runs, &work),
         };
         let is_quick = ids.len() <= QUICK_IDS_MAX
+            && !self.records.values().any(StoredRecord::is_wide)
             && self.scope_edges().all(|times| is_in_memory(&times, runs))
             && !may_have(runs, tenant, ids);
         is_quick.then(|| self.read(&[], &work, None).ok())?
@@ -311,7 +313,7 @@ impl Begun {
             MeterQuestion::NamesIn(spans) => self.add_names(spans, runs, work, &mut found)?,
             MeterQuestion::Versions(tenant, hash) => {
                 let record = self.record(&mut RecordLookup::new(runs), tenant, *hash)?;
-                found.versions = self.set_expired_aside(*hash, &record, &mut found);
+                found.versions = self.set_expired_aside(*hash, &record.into_whole(), &mut found);
             }
             MeterQuestion::ById(tenant, ids) => self.add_ids(tenant, ids, runs, &mut found)?,
             MeterQuestion::Totals(asked) => {
@@ -367,13 +369,13 @@ impl Begun {
         let (mut lookup, mut bytes) = (RecordLookup::new(runs), 0);
         let may_exist = |hash: &&ItemHash| !runs.is_empty() || self.records.contains_key(hash);
         for &hash in ids.iter().filter(may_exist) {
-            let record = self.record(&mut lookup, tenant, hash)?;
-            if !record.versions.is_empty() {
-                let fits = bytes < BY_ID_BYTES_MAX;
-                let versions = fits.then(|| self.set_expired_aside(hash, &record, to));
+            let stored = self.record(&mut lookup, tenant, hash)?;
+            if !stored.is_empty() {
+                let fitting = (bytes < BY_ID_BYTES_MAX).then(|| stored.into_whole());
+                bytes += fitting.as_ref().map_or(0, Record::bytes);
+                let versions = fitting.map(|record| self.set_expired_aside(hash, &record, to));
                 to.by_id.insert(hash, versions);
             }
-            bytes += record.bytes();
         }
         Ok(())
     }
@@ -383,7 +385,7 @@ impl Begun {
         lookup: &mut RecordLookup<'_>,
         tenant: &TenantName,
         hash: ItemHash,
-    ) -> Result<Record, StoreError> {
+    ) -> Result<StoredRecord, StoreError> {
         let mut record = lookup.find(&[], tenant, hash)?;
         self.records
             .get(&hash)

@@ -6,9 +6,11 @@
 use super::lookup::RecordLookup;
 use crate::StoreError;
 use crate::disk::chunk::record::{Change, Record};
+use crate::disk::chunk::stored_record::StoredRecord;
 use crate::disk::memtable::Memtable;
 use crate::disk::run::block::number;
 use headcount_model::{GroupName, Horizon, ItemHash, TenantName, Version, VersionParts};
+use headcount_runtime::workers::off_workers_if;
 
 /// A version of an id.
 pub(crate) struct Fact<'g> {
@@ -46,13 +48,19 @@ pub(crate) struct FactsOfId<'f> {
 }
 
 impl FactsOfId<'_> {
-    /// Looks up the id's stored record: see [`RecordLookup::find`].
+    /// [Looks up](RecordLookup::find) as much of the id's record as these facts can change.
     pub(crate) fn look_up(
         self,
         lookup: &mut RecordLookup<'_>,
         memtables: &[&Memtable],
+        horizon: Horizon,
     ) -> Result<Record, StoreError> {
-        lookup.find(memtables, self.tenant, self.hash)
+        Ok(self.part_of(lookup.find(memtables, self.tenant, self.hash)?, horizon))
+    }
+
+    pub(crate) fn part_of(self, stored: StoredRecord, horizon: Horizon) -> Record {
+        let incoming = self.all.iter().map(|fact| (fact.version(), fact.id));
+        off_workers_if(stored.is_wide(), || stored.into_part_for(incoming, horizon))
     }
 
     /// The change that these facts make to the record `before`, if any.
@@ -62,13 +70,12 @@ impl FactsOfId<'_> {
         for fact in self.all {
             after.accept(&fact.version(), fact.id, horizon);
         }
-        Some(Change {
-            tenant: self.tenant.clone(),
-            hash: self.hash,
+        Some(Change::new(
+            (self.tenant.clone(), self.hash),
             before,
             after,
             horizon,
-        })
+        ))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Point lookups of an id's record (its text and versions) in memtables and runs.
 //!
-//! Invariant: the returned record is complete: the union of all the id's stored rows.
+//! Invariant: a lookup finds all the id's stored rows that may count.
 //!
 //! No memtable or run older than the one with the id's key has rows of its record, and a run's
 //! filter covers the ids of all its records. So a retry or a correction reads about one chunk.
@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::StoreError;
-use crate::disk::chunk::record::Record;
 use crate::disk::chunk::rows::ForLookups;
+use crate::disk::chunk::stored_record::StoredRecord;
 use crate::disk::chunk::{Kind, SortKey};
 use crate::disk::memtable::Memtable;
 use crate::disk::run::Run;
@@ -50,10 +50,10 @@ impl<'r> RecordLookup<'r> {
         memtables: &[&Memtable],
         tenant: &TenantName,
         hash: ItemHash,
-    ) -> Result<Record, StoreError> {
+    ) -> Result<StoredRecord, StoreError> {
         let (ids, mut record) = (
             GroupName::of_reading_ids(tenant.tenant()),
-            Record::default(),
+            StoredRecord::default(),
         );
         for memtable in memtables {
             memtable.meters.add_record(tenant, hash, &mut record);
@@ -66,7 +66,7 @@ impl<'r> RecordLookup<'r> {
             if passes_filter(reader.run, fingerprint)
                 && let Some(chunk) = reader.seek(tenant, SortKey { time_ms: 0, hash })?
             {
-                let added = chunk.add_record(hash, &mut record);
+                let added = record.add_chunk(chunk, hash);
                 added.ok_or_else(|| reader.bad_chunk())?;
             }
         }

@@ -1,8 +1,9 @@
 //! Staged changes to records (an id with its versions), which the next commit applies.
 //!
-//! Invariant: a change is computed against all versions of its id. Flushes and compactions preserve
-//! the union of the records, so the change stays valid until it is committed. The memory for
-//! displaced (overwritten) records is bounded: a 12-byte void (tombstone) can displace kilobytes.
+//! Invariant: a change is computed against all versions that it can affect. Flushes and compactions
+//! preserve the union of the records, so the change stays valid until it is committed. The memory
+//! for displaced (overwritten) records is bounded: a 12-byte void (tombstone) can displace
+//! kilobytes.
 
 use std::hash::BuildHasher;
 
@@ -17,6 +18,9 @@ use headcount_model::{GroupName, Horizon, ItemHash, Miss, TenantName, Version, V
 
 /// The fixed memory cost of a displaced record and its negative lines, on top of twice its text.
 const DISPLACED_BYTES: usize = 256;
+
+/// The displaced bytes that take a few milliseconds to commit.
+const SHORT_DISPLACED_BYTES_MAX: usize = 256 << 10;
 
 /// See the module documentation.
 #[derive(Default)]
@@ -84,7 +88,7 @@ impl<'f> Outcome<'f> {
 }
 
 impl StagedReadings {
-    /// Stages the facts of an id. `look_up` returns its committed record.
+    /// Stages the facts of an id. `look_up` returns its committed record, or their part of it.
     pub(crate) fn add<'f>(
         &mut self,
         facts: FactsOfId<'f>,
@@ -95,6 +99,11 @@ impl StagedReadings {
         let digest = digest_of(&self.hasher, (tenant, hash));
         let is_id = |index: &usize| self.changes[*index].id() == (tenant, hash);
         if let Some(index) = self.indexes.find(digest, is_id) {
+            if self.changes[*index].is_partial() {
+                let part = look_up()?;
+                self.displaced_bytes += 2 * part.bytes();
+                self.changes[*index].extend(&part);
+            }
             self.changes[*index].update(horizon, |record| {
                 outcome.add(facts, record, !self.has_overflowed)
             });
@@ -123,13 +132,12 @@ impl StagedReadings {
             } else if !before.versions.is_empty() {
                 self.displaced_bytes += DISPLACED_BYTES + 2 * before.bytes();
             }
-            StagedChange::Other(Box::new(Change {
-                tenant,
-                hash,
+            StagedChange::Other(Box::new(Change::new(
+                (tenant, hash),
                 before,
                 after,
                 horizon,
-            }))
+            )))
         };
         if !self.has_overflowed {
             self.changes.push(change);
@@ -155,6 +163,16 @@ impl StagedReadings {
         (self.indexes).reserve(ids, |index| {
             digest_of(&self.hasher, self.changes[*index].id())
         });
+    }
+
+    /// Whether the commit takes long, even if it has only one reading.
+    pub(crate) fn displaces_much(&self) -> bool {
+        self.has_overflowed || self.displaced_bytes > SHORT_DISPLACED_BYTES_MAX
+    }
+
+    /// See [`StagedChange::prepare`].
+    pub(crate) fn prepare(&self) {
+        self.changes.iter().for_each(StagedChange::prepare);
     }
 
     pub(crate) fn changes(&self) -> &[StagedChange] {

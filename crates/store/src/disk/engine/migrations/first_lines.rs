@@ -177,13 +177,9 @@ fn derive_lines(config: &SpillConfig<'_>, store: &Recovered) -> Result<(Spill, b
         {
             read += 1;
             has_extended = has_extended || found.record.is_extended();
-            spill.memory.apply(&Change {
-                tenant: found.tenant,
-                hash: found.hash,
-                before: Record::default(),
-                after: found.record,
-                horizon: store.committed.horizon(),
-            });
+            let (id, horizon) = ((found.tenant, found.hash), store.committed.horizon());
+            let change = Change::new(id, Record::default(), found.record, horizon);
+            spill.memory.apply(&change);
         }
         spill.flush_if_full(config)?;
         if told.elapsed() >= PROGRESS_EVERY {

@@ -21,6 +21,7 @@ use crate::state::checkpoint::Image;
 use crate::state::earliest::Earliest;
 use crate::{CommittedState, StoreError};
 use headcount_model::{GroupName, Position};
+use headcount_runtime::workers::off_workers_if;
 
 /// Number of staged keys that keep their memory between commits.
 const STAGED_KEYS_KEPT: usize = 1 << 16;
@@ -35,6 +36,13 @@ impl DiskStore {
 
     /// Makes the write batch durable and visible. If there is no space for it, drops it.
     pub(crate) fn commit_staged(&mut self) -> Result<(), StoreError> {
+        // A counter commits few items on a worker, but cannot know what they displace.
+        off_workers_if(self.staged_readings.displaces_much(), || {
+            self.commit_on_this_thread()
+        })
+    }
+
+    fn commit_on_this_thread(&mut self) -> Result<(), StoreError> {
         if self.staged_readings.has_overflowed {
             return self.commit_as_ingest();
         }
@@ -55,6 +63,7 @@ impl DiskStore {
             if let Some(frozen) = &version.frozen {
                 hidden += frozen.read().tenants.hidden(erased);
             }
+            self.staged_readings.prepare();
             let mut committed = self.shared.committed.write();
             let mut memtable = version.memtable.write();
             memtable.keys.insert_absent(self.staged_keys.as_slice());

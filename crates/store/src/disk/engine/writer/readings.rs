@@ -29,7 +29,7 @@ impl DiskStore {
         );
         let (version, mut outcome) = (self.shared.version(), Outcome::default());
         outcome.horizon = (self.staged.horizon()).max(self.shared.committed.read().horizon());
-        let mut lookup = RecordLookup::new(&version.runs);
+        let (mut lookup, horizon) = (RecordLookup::new(&version.runs), outcome.horizon);
         self.staged_readings.reserve(groups.len());
         version.with_memtables(|memtables| {
             let mut present = None;
@@ -46,7 +46,7 @@ impl DiskStore {
                     if key.is_some_and(|key| self.staged_keys.contains(&key)) {
                         Ok(Record::default())
                     } else {
-                        facts.look_up(&mut lookup, memtables)
+                        facts.look_up(&mut lookup, memtables, horizon)
                     }
                 };
                 self.staged_readings.add(facts, look_up, &mut outcome)?;

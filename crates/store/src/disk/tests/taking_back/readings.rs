@@ -4,6 +4,7 @@
 //! asked. It shares no code with records, lines or summaries.
 
 mod totals;
+mod wide_ids;
 
 use std::cmp::Reverse;
 
@@ -177,6 +178,12 @@ impl Known {
         BOUNDARIES_MS[turn % 3].map(|time_ms| time_ms.max(self.horizon.ms()))
     }
 
+    fn meters(&self) -> BTreeSet<&str> {
+        let readings = self.ids.values().flatten().flatten();
+        let values = readings.flat_map(|reading| &reading.values);
+        values.map(|(meter, _)| meter.as_str()).collect()
+    }
+
     /// What counts in a meter: tenant, id, reading and value.
     fn counting(&self, meter: &str) -> Vec<(usize, u32, &Reading, i64)> {
         let kept = self.ids.iter().filter(|(_, all)| !all.contains(&None));
@@ -273,7 +280,7 @@ impl Known {
     fn list(&self, asked: &ListOf) -> Vec<Entry> {
         let mut entries = BTreeMap::<_, Vec<_>>::new();
         let is_asked = |meter: &&str| asked.meters.is_empty() || asked.meters.contains(*meter);
-        for meter in ["a", "ab", "b"].into_iter().filter(is_asked) {
+        for meter in self.meters().into_iter().filter(is_asked) {
             for (at, id, reading, value) in self.counting(meter) {
                 if tenant(at) == asked.tenant
                     && asked.times_ms.contains(&reading.time_ms)
@@ -460,7 +467,7 @@ impl Known {
     fn check_names(&self, stores: &[impl StoreReader], is_purged: bool) {
         for at in 0..TENANTS.len() {
             let mut names = BTreeMap::<_, BTreeSet<_>>::new();
-            for meter in ["a", "ab", "b"] {
+            for meter in self.meters() {
                 for (_, _, reading, _) in self
                     .counting(meter)
                     .into_iter()
