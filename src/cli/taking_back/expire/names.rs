@@ -10,7 +10,7 @@ use headcount_client::{ClientError, ReadError};
 
 use super::ExpireError;
 use super::carry::{CARRY, Carry};
-use super::pages::Service;
+use super::pages::{Meter, Service};
 use crate::cli::client::retry::{retried, warn};
 
 /// A list with more names than this is divided by tenants.
@@ -19,16 +19,6 @@ const LIST_NAMES_MAX: usize = 1_000;
 const METERS_MAX: usize = 1_000;
 /// With more dimensions than this in a meter, a tenant's carried readings are listed instead.
 const TENANT_DIMENSIONS_MAX: usize = 100;
-
-/// A meter that the expiry reads.
-#[derive(Default)]
-pub(super) struct Meter {
-    pub name: String,
-    /// May lack the dimensions that only the `crowded` tenants have, unless `--carry` names them.
-    pub dimensions: BTreeSet<String>,
-    /// The tenants that have too many dimensions to examine one by one.
-    pub crowded: Vec<String>,
-}
 
 pub(super) struct Chosen {
     pub meters: Vec<Meter>,

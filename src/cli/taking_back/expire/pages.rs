@@ -3,6 +3,8 @@
 //! Invariant: every page is strong and exact. No request covers more than a page of tenants, so the
 //! service's time limit for totals does not apply.
 
+use std::collections::BTreeSet;
+
 use headcount_client::{
     ClientError, MeterPage, MeterRequest, MeterTenants, PublicClient, UsageRequest,
 };
@@ -15,6 +17,16 @@ use crate::cli::output::progress::Progress;
 use crate::cli::usage::read_shrinking;
 
 const PAGE_TENANTS_MAX: usize = 1_000;
+/// A meter that the expiry reads.
+#[derive(Default)]
+pub(super) struct Meter {
+    pub name: String,
+    /// May lack the dimensions that only the `crowded` tenants have, unless `--carry` names them.
+    pub dimensions: BTreeSet<String>,
+    /// The tenants that have too many dimensions to examine one by one.
+    pub crowded: Vec<String>,
+}
+
 /// Each page of a tenant's groups scans the whole period, so pages should be few.
 const PAGE_GROUPS_MAX: usize = 10_000;
 /// The year 9999. The default end of a period would miss readings dated ahead.

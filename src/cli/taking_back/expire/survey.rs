@@ -8,8 +8,8 @@ use jiff::Timestamp;
 
 use super::ExpireError;
 use super::carry::{Wallets, check_flags};
-use super::names::{self, Chosen, Meter};
-use super::pages::{END_OF_TIME, Service, request};
+use super::names::{self, Chosen};
+use super::pages::{END_OF_TIME, Meter, Service, request};
 use super::plan::{Amounts, MeterSplit};
 
 /// Meters that are read at once.

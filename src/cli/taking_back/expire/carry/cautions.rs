@@ -6,8 +6,7 @@ use headcount_books::OPEN_DIMENSION;
 use headcount_model::Decimal;
 
 use super::super::ExpireError;
-use super::super::names::Meter;
-use super::super::pages::{Service, request};
+use super::super::pages::{Meter, Service, request};
 use super::Carry;
 use super::pairs::{CARRY, Tag};
 use super::read::History;

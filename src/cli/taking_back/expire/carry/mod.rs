@@ -22,8 +22,7 @@ use self::pairs::{Balance, Planner};
 use self::post::{Carried, Poster};
 use self::read::{History, Statements};
 use super::ExpireError;
-use super::names::Meter;
-use super::pages::Service;
+use super::pages::{Meter, Service};
 
 /// The changes that are planned before they are posted. One wallet's changes may exceed the limit.
 const BATCH_CHANGES_MAX: usize = 10_000;

@@ -10,8 +10,7 @@ use headcount_model::{DIMENSIONS_MAX, Decimal};
 use jiff::Timestamp;
 
 use super::super::ExpireError;
-use super::super::names::Meter;
-use super::super::pages::{END_OF_TIME, Pages, Service, amount, request};
+use super::super::pages::{END_OF_TIME, Meter, Pages, Service, amount, request};
 use super::pairs::{CARRY, Statement, Tag, Wallet};
 use crate::cli::client::retry::{retried, warn};
 
