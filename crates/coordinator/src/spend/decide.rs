@@ -64,9 +64,8 @@ impl State {
     /// Keeps what the stored `versions` of a spend's id say about the spend's meters.
     pub(super) fn learn(&mut self, spend: &Spend, versions: &Versions) {
         for meter in spend.version.meters() {
-            let found = versions.counting().find(|(other, _)| *other == meter);
             let void = versions.is_void().then(Version::void);
-            if let Some(version) = found.map(|(_, version)| version.clone()).or(void) {
+            if let Some(version) = versions.in_meter(meter).cloned().or(void) {
                 self.counting
                     .insert((spend.hash, meter.to_owned()), version);
             }
