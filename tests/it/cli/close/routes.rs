@@ -73,7 +73,7 @@ async fn an_id_has_the_same_answer_alone_and_among_others() {
 #[tokio::test(flavor = "multi_thread")]
 async fn repeating_an_id_with_many_meters_cannot_multiply_the_answer_without_limit() {
     let node = Node::start(&[]);
-    let wide = (0..1_100).map(|number| {
+    let wide = (0..9_000).map(|number| {
         let values = json!({format!("m{number}"): 1});
         json!({"tenant": "a", "id": 0, "time": "2025-05-10T00:00:00Z", "values": values})
     });
@@ -83,6 +83,6 @@ async fn repeating_an_id_with_many_meters_cannot_multiply_the_answer_without_lim
         node.get(&format!("/readings/by-id?tenant=a{query}")).await
     };
     let meters = &look_up(3).await.json["readings"][2]["meters"];
-    assert_eq!(meters.as_object().map(|all| all.len()), Some(1_100));
+    assert_eq!(meters.as_object().map(|all| all.len()), Some(9_000));
     look_up(256).await.assert_problem(400, "invalid-parameter");
 }

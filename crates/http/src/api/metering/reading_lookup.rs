@@ -25,9 +25,11 @@ use headcount_calendar::UtcTime;
 use headcount_model::{Decimal, ExpiredRevisions, ItemHash, MeterAnswer, MeterQuestion, Versions};
 use headcount_runtime::workers::off_workers_if;
 
-/// The most meters that an answer lists for ids that its request repeats: about 10 MB of JSON. A
-/// store limits the size of different ids, but sees a repeated id once.
-const REPEATED_METERS_MAX: usize = 100_000;
+/// The most JSON for the ids that a request repeats; by default, one key has no more memory for a
+/// response. A store limits the size of different ids, but sees a repeated id once.
+const REPEATED_BYTES_MAX: usize = 128 << 20;
+/// The JSON of one meter, without its name and its dimensions.
+const METER_BYTES_MIN: usize = 64;
 
 /// The version of a reading that counts in one meter.
 #[derive(Debug, Serialize, ToSchema)]
@@ -59,7 +61,8 @@ pub(crate) struct ReadingAnswer<'a> {
     #[schema(required = false)]
     erased: bool,
     /// The version that counts in each meter; empty if the id is unknown, voided or expired.
-    meters: BTreeMap<String, Counting<'a>>,
+    #[schema(value_type = BTreeMap<String, Counting>)]
+    meters: &'a BTreeMap<&'a str, Counting<'a>>,
     /// The revision of each meter whose version has expired; absent if there is none. Only a
     /// greater revision counts again.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -78,7 +81,7 @@ pub(crate) struct ReadingsByIdAnswer<'a> {
     exact: bool,
 }
 
-fn counting(versions: &Versions) -> BTreeMap<String, Counting<'_>> {
+fn counting(versions: &Versions) -> BTreeMap<&str, Counting<'_>> {
     let meters = versions.counting().map(|(meter, version)| {
         let parts = version.parts();
         let counting = Counting {
@@ -87,7 +90,7 @@ fn counting(versions: &Versions) -> BTreeMap<String, Counting<'_>> {
             revision: parts.revision,
             dimensions: parts.dimensions().collect(),
         };
-        (meter.to_owned(), counting)
+        (meter, counting)
     });
     meters.collect()
 }
@@ -131,7 +134,7 @@ pub(crate) async fn get_reading(
             tenant: &name,
             id: &id,
             voided: read.value.versions.is_void(),
-            meters: counting(&read.value.versions),
+            meters: &counting(&read.value.versions),
             expired: read.value.expired.get(&hash),
             erased,
             exact: read.exact,
@@ -189,21 +192,29 @@ pub(crate) async fn get_readings_by_id(
     );
     off_workers_if(is_long, move || {
         let (read, unknown) = (read, Versions::default());
-        let readings = params.all(IDS).zip(&hashes).map(|(id, hash)| {
+        // Repetitions of an id share its meters.
+        let found = BTreeSet::from_iter(&hashes).into_iter().map(|hash| {
             let found = read.value.by_id.get(hash);
             let versions = found.map_or(Some(&unknown), Option::as_ref)?;
-            Some(ReadingAnswer {
+            Some((hash, (versions.is_void(), counting(versions))))
+        });
+        let found: BTreeMap<_, _> = found.collect::<Option<_>>().ok_or_else(too_large)?;
+        if !repeats_fit(&read.value, &hashes) {
+            return Err(too_large());
+        }
+        let readings = params.all(IDS).zip(&hashes).map(|(id, hash)| {
+            let (voided, meters) = &found[hash];
+            ReadingAnswer {
                 tenant: &name,
                 id,
-                voided: versions.is_void(),
-                meters: counting(versions),
+                voided: *voided,
+                meters,
                 expired: read.value.expired.get(hash),
                 erased,
                 exact: read.exact,
-            })
+            }
         });
-        let readings = repeats_fit(&read.value, &hashes).then(|| readings.collect());
-        let readings = readings.flatten().ok_or_else(too_large)?;
+        let readings = readings.collect();
         let exact = read.exact;
         app.large_answer(&grant, &ReadingsByIdAnswer { readings, exact })
     })
@@ -234,10 +245,20 @@ fn are_long<'a>(mut meters: impl Iterator<Item = &'a str>) -> bool {
     meters.nth(SHORT_ROWS_MAX).is_some()
 }
 
-/// Whether the repetitions of ids in a request list at most [`REPEATED_METERS_MAX`] meters.
+/// Whether the repetitions of ids in a request take at most [`REPEATED_BYTES_MAX`].
 fn repeats_fit(found: &MeterAnswer, hashes: &[ItemHash]) -> bool {
-    let mut seen = BTreeSet::new();
-    let repeats = hashes.iter().filter(|hash| !seen.insert(**hash));
-    let mut meters = repeats.flat_map(|hash| meters_by_id(found, *hash));
-    meters.nth(REPEATED_METERS_MAX).is_none()
+    let bytes_of = |hash: &ItemHash| -> usize {
+        let versions = found.by_id.get(hash).into_iter().flatten();
+        let counting = (versions.flat_map(Versions::counting))
+            .map(|(meter, version)| METER_BYTES_MIN + meter.len() + version.parts().texts.len());
+        let expired = found.expired.get(hash).into_iter().flatten();
+        counting.chain(expired.map(|(meter, _)| meter.len())).sum()
+    };
+    let mut repeats = BTreeMap::new();
+    for hash in hashes {
+        (repeats.entry(hash).and_modify(|times| *times += 1)).or_insert(0);
+    }
+    let repeated = repeats.into_iter().filter(|(_, times)| *times > 0);
+    let bytes: usize = repeated.map(|(hash, times)| times * bytes_of(hash)).sum();
+    bytes <= REPEATED_BYTES_MAX
 }
