@@ -284,7 +284,7 @@ impl Begun {
         };
         let gives_up = |rows| gives_up(rows) && !must_finish();
         let found = self.read(runs, &Work::new(&gives_up), permit.as_ref());
-        self.cache.iter().for_each(|cache| cache.evict());
+        self.cache.iter().for_each(|cache| cache.reclaim());
         match found {
             Ok(found) => Ok(Some(found)),
             Err(Stop::GaveUp | Stop::Overflow) => Ok(None),

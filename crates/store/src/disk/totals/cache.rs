@@ -2,7 +2,7 @@
 //! the permit for a large seeding.
 //!
 //! Invariant: snapshots are taken and commits are added under the lock of the committed state.
-//! Whoever has released that lock calls [`TotalsCache::evict`], to free evicted tables.
+//! Whoever has released that lock calls [`TotalsCache::reclaim`], to free evicted tables.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,8 +30,8 @@ pub(crate) struct TotalsCache {
     budget: Budget,
     is_permit_taken: AtomicBool,
     state: Mutex<State>,
-    /// A copy of [`Entries::is_eviction_due`] that needs no lock.
-    is_eviction_due: AtomicBool,
+    /// A copy of [`Entries::is_reclaim_due`] that needs no lock.
+    is_reclaim_due: AtomicBool,
     hits: Counter,
     misses: Counter,
 }
@@ -47,7 +47,7 @@ impl TotalsCache {
                 entries: Entries::new(budget),
                 gauge: GaugeShare::of(telemetry::ROLLUP_BYTES),
             }),
-            is_eviction_due: AtomicBool::new(false),
+            is_reclaim_due: AtomicBool::new(false),
             hits: lookups("hit"),
             misses: lookups("miss"),
         })
@@ -67,7 +67,7 @@ impl TotalsCache {
         let State { entries, gauge } = &mut *self.state.lock();
         let edited = edit(entries);
         gauge.set(entries.bytes() as f64);
-        (self.is_eviction_due).store(entries.is_eviction_due(), Ordering::Relaxed);
+        (self.is_reclaim_due).store(entries.is_reclaim_due(), Ordering::Relaxed);
         edited
     }
 
@@ -103,7 +103,7 @@ impl TotalsCache {
     /// Records a whole scan that a table would have saved.
     pub(crate) fn note_scan(&self, tenant: &TenantName, request: &Request<'_>) {
         self.edit(tenant, |tenant| tenant.note_scan(request));
-        self.evict();
+        self.reclaim();
     }
 
     /// Completes the move of a snapshot.
@@ -144,7 +144,7 @@ impl TotalsCache {
                 let new = Arc::new(rewrite.run());
                 self.edit(&name, |tenant| tenant.end_rewrite(&rewrite, &new));
             }
-            self.evict();
+            self.reclaim();
             previous = Some(name);
         }
     }
@@ -155,23 +155,29 @@ impl TotalsCache {
         self.locked(|all| std::mem::replace(all, Entries::new(self.budget)))
     }
 
-    pub(crate) fn is_eviction_due(&self) -> bool {
-        self.is_eviction_due.load(Ordering::Relaxed)
+    /// See [`Entries::tables_updated_at`].
+    #[cfg(test)]
+    pub(super) fn tables_updated_at(&self, tenant: &TenantName, time_ms: u64) -> usize {
+        self.state.lock().entries.tables_updated_at(tenant, time_ms)
+    }
+
+    pub(crate) fn is_reclaim_due(&self) -> bool {
+        self.is_reclaim_due.load(Ordering::Relaxed)
     }
 
     /// Evicts a bounded number of entries if the cache is full, and frees all evicted tables.
-    pub(crate) fn evict(&self) {
-        if self.is_eviction_due() {
-            drop(self.locked(Entries::evict));
+    pub(crate) fn reclaim(&self) {
+        if self.is_reclaim_due() {
+            drop(self.locked(Entries::take_excess));
         }
     }
 
     /// Makes room for a table that has just arrived. A large table needs many steps, between which
     /// other requests get the lock. The permit covers the table's memory meanwhile.
     pub(crate) fn make_room(&self, permit: &SeedingPermit<'_>) {
-        self.evict();
-        while permit.is_held() && self.is_eviction_due() {
-            self.evict();
+        self.reclaim();
+        while permit.is_held() && self.is_reclaim_due() {
+            self.reclaim();
         }
     }
 }

@@ -41,8 +41,8 @@ impl Entries {
         self.accounts.bytes() + self.accounts.evicted.bytes
     }
 
-    /// Whether [`Self::evict`] has anything to do.
-    pub(super) fn is_eviction_due(&self) -> bool {
+    /// Whether [`Self::take_excess`] has anything to do.
+    pub(super) fn is_reclaim_due(&self) -> bool {
         self.accounts.victim().is_some() || self.accounts.evicted.bytes > 0
     }
 
@@ -107,14 +107,14 @@ impl Entries {
                 if has_grown && self.bytes_with_evicted() > self.accounts.budget.bytes_max() {
                     // The memory limit cannot wait for the commit's end. Freeing costs less than
                     // the allocations that have led here.
-                    drop(self.evict());
+                    drop(self.take_excess());
                 }
             }
         }
     }
 
     /// Evicts some entries if the cache is full. Returns all evicted tables that are not freed yet.
-    pub(super) fn evict(&mut self) -> Evicted {
+    pub(super) fn take_excess(&mut self) -> Evicted {
         for _ in 0..EVICTIONS_MAX {
             let Some((&rank, name)) = self.accounts.victim() else {
                 break;
@@ -137,7 +137,9 @@ impl Entries {
         for entries in self.tenants.values() {
             let bytes: usize = entries.iter().map(|entry| entry.total.bytes()).sum();
             assert!(bytes <= self.accounts.budget.share_bytes);
-            assert!((1..=super::policy::ENTRIES_MAX).contains(&entries.len()));
+            let tables = entries.iter().filter(|it| it.total.is_active()).count();
+            assert!(!entries.is_empty());
+            assert!(tables.max(entries.len() - tables) <= super::policy::TABLES_MAX);
             assert!(entries.is_sorted_by(|one, next| one.total.end_ms() >= next.total.end_ms()));
         }
         let entries = || self.tenants.values().flatten();

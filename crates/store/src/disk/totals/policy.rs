@@ -2,30 +2,41 @@
 //!
 //! Invariant: the policy decides only what a read costs, never what the read returns.
 //!
-//! 1. A tenant may use half of the cache and 64 entries, and beyond that evicts its own.
-//! 2. Eviction takes the least recently read entry of the first [`Class`] that has one.
-//! 3. The classes are superseded periods, overlapping periods, large tables that were requested
-//!    only once, and tables in use.
+//! 1. A table serves the periods whose bounds are up to 25 hours ahead of its own, or 30 seconds
+//!    behind. An entry without a table follows such periods too.
+//! 2. A tenant may use half of the cache, 64 tables and 64 entries without one, and beyond that
+//!    evicts its own.
+//! 3. Eviction takes the least recently read entry of the first [`Class`] that has one: superseded
+//!    periods, tables on probation, and all others. Reads end a probation, so no abandoned table
+//!    outranks a table in use for long.
 //! 4. An overlapping period gets its table only after 8 scans.
 //! 5. An evicted large table is seeded again after one scan, and after up to 256 if it keeps being
 //!    evicted or never fits.
-//! 6. A commit that would exceed its [`CommitCredit`] drops the least recently read of the tables
-//!    that it updates.
+//! 6. A commit drops a table that is [not worth its upkeep](is_worth_its_upkeep), and the least
+//!    recently read tables that exceed the [`CommitCredit`].
 
 use std::ops::Range;
 
-/// The most entries of a tenant.
-pub(super) const ENTRIES_MAX: usize = 64;
+/// The most tables of a tenant, and the most entries without a table.
+pub(super) const TABLES_MAX: usize = 64;
+/// How far a bound of a read may be ahead of an entry, so that a window can jump by a day.
+const AHEAD_MS_MAX: u64 = 25 * 3_600_000;
+/// How far a bound may be behind: enough for spends out of order. Longer windows get own tables.
+const BEHIND_MS_MAX: u64 = 30_000;
 /// The least and the greatest share of a tenant. Offsets in a table have 32 bits.
 const SHARE_BYTES_MIN: usize = 64 << 10;
 const SHARE_BYTES_MAX: usize = 2 << 30;
-/// A period with this many [rivals](are_rivals) is [`Class::Overlapping`].
+/// A period with this many [rivals](are_rivals) is *overlapping*, as when each user's month
+/// begins on another day. Such tables could fill the cache with many copies of the same rows.
 pub(super) const RIVALS_MIN: usize = 5;
 /// A period is no longer a rival once its rivals have been read this often without it. Otherwise a
 /// limit with only a start would become overlapping in its sixth month.
 const RIVAL_READS_MAX: u32 = 128;
 /// The scans before an overlapping period gets its table.
 const OVERLAPPING_SCANS: u32 = 8;
+/// The reads that end the probation of an overlapping period, and of a large table.
+const OVERLAPPING_PROBATION_READS: u32 = 16;
+const LARGE_PROBATION_READS: u32 = 2;
 /// The most scans between two attempts to seed a table.
 const BACKOFF_SCANS_MAX: u32 = 256;
 /// The [upkeep](super::running_total::RunningTotal::add) that each line of a commit may cause: as
@@ -36,6 +47,35 @@ pub(super) const COMMIT_UPKEEP_MAX: u64 = 256 << 10;
 /// A tenant's least share of that. A few spends can then update all their tenant's tables, whatever
 /// else is in their commit.
 const TENANT_UPKEEP_MIN: u64 = 2 << 10;
+/// The lines that any table may take without a read, in about 2 ms.
+const UNREAD_LINES_MIN: u64 = 8 << 10;
+/// How many of a tenant's most recently read tables may take more, and how many times as much. A
+/// spend has up to four limits, which must survive a busy day without a spend.
+pub(super) const LATEST_TABLES: usize = 4;
+const LATEST_TABLES_FACTOR: u64 = 64;
+
+/// The milliseconds that a read must scan to move a bound from `covered` to `wanted`; `None` if
+/// that is too far.
+pub(super) fn gap_ms(covered: u64, wanted: u64) -> Option<u64> {
+    let near = covered.saturating_sub(BEHIND_MS_MAX)..=covered.saturating_add(AHEAD_MS_MAX);
+    near.contains(&wanted).then(|| covered.abs_diff(wanted))
+}
+
+/// The lines of a table.
+#[derive(Clone, Copy)]
+pub(super) struct Lines {
+    pub(super) all: u64,
+    pub(super) since_last_read: u64,
+}
+
+/// Whether commits should keep updating a table. Adding a line costs about as much as scanning it,
+/// so a table is dropped once it has taken more lines since its last read than it had then.
+/// `is_latest` is whether the table is among the tenant's [`LATEST_TABLES`].
+pub(super) fn is_worth_its_upkeep(lines: Lines, is_latest: bool) -> bool {
+    let at_last_read = lines.all.saturating_sub(lines.since_last_read);
+    let factor = if is_latest { LATEST_TABLES_FACTOR } else { 1 };
+    lines.since_last_read <= at_last_read.max(UNREAD_LINES_MIN).saturating_mul(factor)
+}
 
 /// The upkeep that a tenant may still cause in a commit. All other tenants wait for that commit.
 #[derive(Clone, Copy)]
@@ -79,10 +119,10 @@ impl Budget {
         self.bytes_max() / 16 * 15
     }
 
-    /// Whether seeding a table costs much more than a scan. A tenant's share holds all its entries
+    /// Whether seeding a table costs much more than a scan. A tenant's share holds all its tables
     /// if none is large.
     pub(super) fn is_large(self, bytes: usize) -> bool {
-        bytes > self.share_bytes / ENTRIES_MAX
+        bytes > self.share_bytes / TABLES_MAX
     }
 }
 
@@ -91,13 +131,10 @@ impl Budget {
 pub(super) enum Class {
     /// A [later period](supersedes) of the same subject was read since: yesterday's quota.
     Superseded,
-    /// One of many [rivals](are_rivals), as when each user's month begins on another day. Such
-    /// tables would otherwise fill the cache with many copies of the same rows.
-    Overlapping,
-    /// A large table that only one read has requested, such as a report's.
-    RequestedOnce,
-    /// All others.
-    InUse,
+    /// A table that is large or overlapping, and has had few reads, such as a report's.
+    OnProbation,
+    /// All others, including the entries without a table.
+    Ordinary,
 }
 
 /// An entry's place in the order of eviction: the least rank goes first.
@@ -121,10 +158,12 @@ pub(super) fn are_rivals(one: &Range<u64>, other: &Range<u64>) -> bool {
     do_overlap && length.max(other_length) / 3 < length.min(other_length)
 }
 
-/// What the policy remembers of an entry. It outlives an evicted large table.
+/// What the policy remembers of an entry. It can outlive the entry's table.
 pub(super) struct History {
-    class: Class,
     last_read: u64,
+    reads: u32,
+    is_superseded: bool,
+    is_overlapping: bool,
     /// The reads of the entry's rivals since its own last read.
     rival_reads: u32,
     /// The reads that the present table has served.
@@ -138,26 +177,33 @@ pub(super) struct History {
 impl History {
     /// The history of an entry that a read creates.
     pub(super) fn new(now: u64, is_overlapping: bool) -> Self {
-        let (class, scans_left) = if is_overlapping {
-            (Class::Overlapping, OVERLAPPING_SCANS)
-        } else {
-            (Class::RequestedOnce, 0)
-        };
         Self {
-            class,
             last_read: now,
+            reads: 1,
+            is_superseded: false,
+            is_overlapping,
             rival_reads: 0,
             hits: 0,
-            scans_left,
+            scans_left: if is_overlapping { OVERLAPPING_SCANS } else { 0 },
             backoff_scans: 1,
         }
     }
 
-    pub(super) fn rank(&self, is_large: bool) -> Rank {
-        let class = match self.class {
-            // In a cache that is full of idle tables, a new entry must live until its second read.
-            Class::RequestedOnce if !is_large => Class::InUse,
-            class => class,
+    /// Whether a table of this entry would be on probation.
+    pub(super) fn is_on_probation(&self, is_large: bool) -> bool {
+        self.is_overlapping && self.reads < OVERLAPPING_PROBATION_READS
+            || is_large && self.reads < LARGE_PROBATION_READS
+    }
+
+    /// An entry without a table is ordinary: in a cache that is full of abandoned tables, it must
+    /// live until its reads have ended its probation.
+    pub(super) fn rank(&self, has_table: bool, is_large: bool) -> Rank {
+        let class = if self.is_superseded {
+            Class::Superseded
+        } else if has_table && self.is_on_probation(is_large) {
+            Class::OnProbation
+        } else {
+            Class::Ordinary
         };
         let last_read = self.last_read;
         Rank { class, last_read }
@@ -172,7 +218,7 @@ impl History {
     }
 
     pub(super) fn is_superseded(&self) -> bool {
-        self.class == Class::Superseded
+        self.is_superseded
     }
 
     /// Whether the entry was read recently enough to count as a rival.
@@ -187,11 +233,12 @@ impl History {
 
     /// Notes any read but the first.
     pub(super) fn note_read(&mut self, now: u64, is_overlapping: bool, is_hit: bool) {
-        self.class = if is_overlapping {
-            Class::Overlapping
-        } else {
-            Class::InUse
-        };
+        self.reads = self.reads.saturating_add(1);
+        (self.is_superseded, self.is_overlapping) = (false, is_overlapping);
+        if is_overlapping && self.reads == OVERLAPPING_PROBATION_READS {
+            // Evictions during the probation say nothing about the time after it.
+            (self.scans_left, self.backoff_scans) = (0, 1);
+        }
         self.last_read = now;
         self.rival_reads = 0;
         self.hits = self.hits.saturating_add(is_hit.into());
@@ -200,13 +247,11 @@ impl History {
     /// Notes the read of a rival. If that rival is overlapping, so is this entry.
     pub(super) fn note_rival_read(&mut self, is_overlapping: bool) {
         self.rival_reads += 1;
-        if is_overlapping {
-            self.class = Class::Overlapping;
-        }
+        self.is_overlapping |= is_overlapping;
     }
 
     pub(super) fn note_superseded(&mut self) {
-        self.class = Class::Superseded;
+        self.is_superseded = true;
     }
 
     /// Notes a whole scan that the table would have saved.
@@ -214,7 +259,7 @@ impl History {
         self.scans_left = self.scans_left.saturating_sub(1);
     }
 
-    /// Notes that the entry has lost its large table. Tables that keep displacing each other are
+    /// Notes that the entry has lost its table. Tables that keep displacing each other are
     /// seeded ever more rarely. The entry counts as just read, or it would be the next victim.
     pub(super) fn note_evicted(&mut self, now: u64) {
         if std::mem::take(&mut self.hits) > BACKOFF_SCANS_MAX {

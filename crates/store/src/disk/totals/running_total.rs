@@ -9,16 +9,11 @@
 use std::ops::Range;
 use std::sync::{Arc, Weak};
 
+use super::policy::{Lines, gap_ms};
 use super::table::{Table, Totals, key_of};
 use super::{Request, Subject};
 use headcount_model::{Horizon, Labels, VersionParts};
 
-/// How far a bound of a read may be ahead of a table, so that a window can jump by a day.
-const AHEAD_MS_MAX: u64 = 25 * 3_600_000;
-/// The same without a table. It is short, so that different periods do not pass as one.
-const AHEAD_UNSEEDED_MS_MAX: u64 = 3_600_000;
-/// How far a bound may be behind: enough for spends out of order. Longer windows get own tables.
-const BEHIND_MS_MAX: u64 = 30_000;
 /// Beyond this many recent rows, a table that reads still use is copied.
 const RECENT_ROWS_MAX: u32 = if cfg!(test) { 2 } else { 4_096 };
 /// The memory of an entry, with its part of the cache's maps, and of each text of its subject.
@@ -75,6 +70,7 @@ pub(super) struct RunningTotal {
     moving: Option<Box<Move>>,
     /// The table before its last copy. There is no further copy while reads still use this one.
     former: Weak<Table>,
+    lines_since_last_read: u64,
 }
 
 impl RunningTotal {
@@ -87,6 +83,7 @@ impl RunningTotal {
             recent: None,
             moving: None,
             former: Weak::new(),
+            lines_since_last_read: 0,
         }
     }
 
@@ -110,7 +107,17 @@ impl RunningTotal {
     /// No line from this time on changes the total.
     pub(super) fn end_ms(&self) -> u64 {
         let target_end = self.moving.as_ref().map_or(0, |to| to.target.end);
-        self.period.end.max(target_end)
+        let table_end = self.table.as_ref().map_or(0, |_| self.period.end);
+        table_end.max(target_end)
+    }
+
+    pub(super) fn lines(&self) -> Lines {
+        let tables = [self.table.as_deref(), self.recent.as_deref()].into_iter();
+        let all: i64 = tables.flatten().map(|rows| rows.all.count).sum();
+        Lines {
+            all: all.max(0) as u64,
+            since_last_read: self.lines_since_last_read,
+        }
     }
 
     pub(super) fn is_source_of(&self, snapshot: &TableSnapshot) -> bool {
@@ -125,28 +132,20 @@ impl RunningTotal {
 
     /// The milliseconds that a read would scan; `None` if the total is of no use to the read.
     pub(super) fn distance(&self, request: &Request<'_>) -> Option<u64> {
-        let ahead_ms = if self.has_table() {
-            AHEAD_MS_MAX
-        } else {
-            AHEAD_UNSEEDED_MS_MAX
-        };
-        let gap = |covered: u64, bound: u64| {
-            let near = covered.saturating_sub(BEHIND_MS_MAX)..=covered.saturating_add(ahead_ms);
-            near.contains(&bound).then(|| covered.abs_diff(bound))
-        };
         let Range { start, end } = request.period;
-        let edges = gap(self.period.start, start)? + gap(self.period.end, end)?;
+        let edges = gap_ms(self.period.start, start)? + gap_ms(self.period.end, end)?;
         (edges < end - start && request.is_served_by(&self.subject)).then_some(edges)
     }
 
-    /// Begins a move to `period` if that is ahead, or a seeding if there is no table. `None` while
-    /// another read is seeding.
-    pub(super) fn snapshot(
+    /// Takes a snapshot. Also begins a move to `period` if that is ahead, or a seeding if there is
+    /// no table. `None` while another read is seeding.
+    pub(super) fn begin_read(
         &mut self,
         period: &Range<u64>,
         request: usize,
     ) -> Option<TableSnapshot> {
         self.moving.take_if(|to| to.read.strong_count() == 0);
+        self.lines_since_last_read = 0;
         let covered = if self.has_table() {
             self.merge_recent();
             self.period.clone()
@@ -260,6 +259,7 @@ impl RunningTotal {
             if let Some(table) = self.table.as_mut().filter(|_| is_covered) {
                 let table = Arc::get_mut(table);
                 (table.unwrap_or_else(|| self.recent.get_or_insert_default())).add(key, added);
+                self.lines_since_last_read += 1;
             }
         }
         (1 + of.names.len() + of.filter.len()) as u64

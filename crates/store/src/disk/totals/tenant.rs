@@ -1,7 +1,7 @@
 //! The entries of one tenant: which entry serves a read, what the read tells the policy, and which
 //! entries a commit updates.
 //!
-//! Invariant: after each operation the entries are within the tenant's share, charged at their
+//! Invariant: after each operation the entries are within the tenant's limits, charged at their
 //! present size, and sorted by their end, the latest first. A commit relies on that order to skip
 //! past periods.
 
@@ -9,7 +9,9 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use super::accounts::{Accounts, Charge};
-use super::policy::{self, Budget, CommitCredit, ENTRIES_MAX, History, RIVALS_MIN, Rank};
+use super::policy::{
+    self, Budget, CommitCredit, History, LATEST_TABLES, RIVALS_MIN, Rank, TABLES_MAX,
+};
 use super::running_total::{Rewrite, RunningTotal, Scanned};
 use super::table::Table;
 use super::{Request, TableSnapshot};
@@ -25,7 +27,7 @@ pub(super) struct Entry {
 
 fn charge_of(total: &RunningTotal, history: &History, budget: Budget) -> Charge {
     let bytes = total.bytes();
-    let rank = history.rank(budget.is_large(bytes));
+    let rank = history.rank(total.has_table(), budget.is_large(bytes));
     Charge { rank, bytes }
 }
 
@@ -107,11 +109,11 @@ impl Tenant<'_> {
             if let Some(taken) = taken.find(|taken| entry.total.is_source_of(taken)) {
                 taken.requests.push(number);
             } else if entry.total.has_table() || entry.history.may_seed() {
-                (found.snapshots).extend(entry.total.snapshot(&request.period, number));
+                (found.snapshots).extend(entry.total.begin_read(&request.period, number));
             }
             entry.recharge(self.accounts);
         }
-        self.restore_invariant();
+        self.enforce_limits();
         found
     }
 
@@ -125,7 +127,7 @@ impl Tenant<'_> {
             // The entry follows a rolling window.
             total.period = request.period.clone();
         }
-        self.restore_invariant();
+        self.enforce_limits();
     }
 
     /// Completes the move of a snapshot. Takes `scanned`, unless the entry was evicted meanwhile.
@@ -136,7 +138,7 @@ impl Tenant<'_> {
             self.entries[at].total.arrive(scanned);
             self.entries[at].recharge(self.accounts);
         }
-        self.restore_invariant();
+        self.enforce_limits();
     }
 
     /// Ends the move of a snapshot whose scan has exceeded the tenant's share.
@@ -145,7 +147,7 @@ impl Tenant<'_> {
             self.evict_table(at);
             self.entries[at].history.note_oversized();
         }
-        self.restore_invariant();
+        self.enforce_limits();
     }
 
     /// Adds the lines of some changes, and returns whether a table has grown.
@@ -155,7 +157,7 @@ impl Tenant<'_> {
         credit: &mut CommitCredit,
         buffer: &mut String,
     ) -> bool {
-        let mut visited = 0;
+        let (mut visited, mut last_ms) = (0, 0);
         for change in changes {
             change.each_line(|line, sign| {
                 let mut upkeep = 0;
@@ -166,33 +168,55 @@ impl Tenant<'_> {
                     upkeep += entry.total.add(line, sign, buffer);
                     visited = visited.max(at + 1);
                 }
+                last_ms = line.time_ms;
                 if !credit.pay(upkeep) {
-                    self.drop_a_table_updated_at(line.time_ms);
+                    self.drop_least_recent_table_at(line.time_ms);
                     visited = self.entries.len();
                 }
             });
         }
         let bytes_before = self.accounts.bytes();
-        for entry in &mut self.entries[..visited] {
-            entry.recharge(self.accounts);
+        for at in 0..visited {
+            if self.is_abandoned(at, last_ms) {
+                self.drop_table(at);
+            }
+            self.entries[at].recharge(self.accounts);
         }
         let bytes = self.accounts.bytes();
-        if bytes != bytes_before {
-            self.restore_invariant();
+        if bytes > bytes_before {
+            self.enforce_limits();
+        } else {
+            self.sort();
         }
         bytes > bytes_before
     }
 
-    /// Drops the least recently read table that a line of this time updates. Its entry stays, and
-    /// the entry's next read seeds the table again.
+    /// Whether a table is not worth its upkeep, beside the others that lines of `time_ms` update.
+    fn is_abandoned(&self, at: usize, time_ms: u64) -> bool {
+        let Entry { total, history, .. } = &self.entries[at];
+        let is_later = |other: &&Entry| {
+            other.history.is_read_since(history.last_read()) && other.total.is_updated_at(time_ms)
+        };
+        let is_latest = || self.entries.iter().filter(is_later).count() < LATEST_TABLES;
+        // The first test is cheap, and nearly always decides.
+        !policy::is_worth_its_upkeep(total.lines(), false)
+            && !policy::is_worth_its_upkeep(total.lines(), is_latest())
+    }
+
+    /// Drops the least recently read table that a line of this time updates.
     #[cold]
-    fn drop_a_table_updated_at(&mut self, time_ms: u64) {
-        let updated = (self.entries.iter_mut()).filter(|entry| entry.total.is_updated_at(time_ms));
-        if let Some(entry) = updated.min_by_key(|entry| entry.history.last_read()) {
-            self.accounts.evicted.push(entry.total.take_table());
+    fn drop_least_recent_table_at(&mut self, time_ms: u64) {
+        let all = 0..self.entries.len();
+        let updated = all.filter(|at| self.entries[*at].total.is_updated_at(time_ms));
+        if let Some(at) = updated.min_by_key(|at| self.entries[*at].history.last_read()) {
+            self.drop_table(at);
         }
-        // An entry ends earlier without its move.
         self.sort();
+    }
+
+    /// The entry stays, and its next read seeds the table again. The caller must recharge and sort.
+    fn drop_table(&mut self, at: usize) {
+        (self.accounts.evicted).push(self.entries[at].total.take_table());
     }
 
     /// Begins to rewrite the tables that may have keys of cancelled lines.
@@ -202,7 +226,7 @@ impl Tenant<'_> {
             rewrites.extend(entry.total.begin_rewrite());
             entry.recharge(self.accounts);
         }
-        self.restore_invariant();
+        self.enforce_limits();
         rewrites
     }
 
@@ -213,7 +237,7 @@ impl Tenant<'_> {
             entry.total.end_rewrite(rewrite, new);
             entry.recharge(self.accounts);
         }
-        self.restore_invariant();
+        self.enforce_limits();
     }
 
     /// Evicts the entry that has this rank.
@@ -222,7 +246,7 @@ impl Tenant<'_> {
         #[expect(clippy::expect_used, reason = "an assertion on the accounts")]
         let at = (ranks.position(|other| other == rank)).expect("each rank must have its entry");
         self.evict(at);
-        self.restore_invariant();
+        self.enforce_limits();
     }
 
     /// Removes the entries that are not to be kept.
@@ -234,11 +258,13 @@ impl Tenant<'_> {
         }
     }
 
-    /// The entry that leaves the least to scan, preferably one with a table.
+    /// The entry of the request's own period, or else the table that leaves the least to scan, or
+    /// else the nearest entry without a table.
     fn nearest(&self, request: &Request<'_>) -> Option<usize> {
         let totals = self.entries.iter().map(|entry| &entry.total).enumerate();
         let useful = totals.filter_map(|(at, total)| Some((at, total, total.distance(request)?)));
-        let nearest = useful.min_by_key(|(_, total, distance)| (*distance, !total.is_active()));
+        let nearest =
+            useful.min_by_key(|&(_, total, distance)| (distance > 0, !total.is_active(), distance));
         nearest.map(|(at, ..)| at)
     }
 
@@ -248,9 +274,7 @@ impl Tenant<'_> {
 
     fn create(&mut self, request: &Request<'_>) -> usize {
         let is_overlapping = self.inform_others(None, request);
-        if self.entries.len() >= ENTRIES_MAX {
-            self.remove(self.victim());
-        }
+        self.enforce_counts();
         let total = RunningTotal::new(Arc::new(request.subject()), request.period.clone());
         let history = History::new(self.accounts.tick(), is_overlapping);
         let charge = charge_of(&total, &history, self.accounts.budget);
@@ -292,8 +316,9 @@ impl Tenant<'_> {
         is_overlapping
     }
 
-    /// Enforces the tenant's share, and sorts the entries.
-    fn restore_invariant(&mut self) {
+    /// Evicts entries until they are within the tenant's limits, and sorts them.
+    fn enforce_limits(&mut self) {
+        self.enforce_counts();
         let share_bytes = self.accounts.budget.share_bytes;
         while self.bytes() > share_bytes {
             // Evicting others would not make room for a table that exceeds the share alone.
@@ -304,10 +329,23 @@ impl Tenant<'_> {
                     self.entries[at].history.note_oversized();
                 }
                 Some(at) => self.remove(at),
-                None => self.evict(self.victim()),
+                None => self.evict(self.victim(|_| true)),
             }
         }
         self.sort();
+    }
+
+    /// Entries without a table have their own limit. So many new periods displace no table, and
+    /// abandoned tables do not keep a new period from counting its scans.
+    fn enforce_counts(&mut self) {
+        for is_active in [true, false] {
+            let is_counted = |entry: &Entry| entry.total.is_active() == is_active;
+            while self.entries.len() > TABLES_MAX
+                && self.entries.iter().filter(|it| is_counted(it)).count() > TABLES_MAX
+            {
+                self.evict(self.victim(is_counted));
+            }
+        }
     }
 
     fn sort(&mut self) {
@@ -318,16 +356,19 @@ impl Tenant<'_> {
         self.entries.iter().map(|entry| entry.charge.bytes).sum()
     }
 
-    /// The entry with the least rank. The tenant must have an entry.
-    fn victim(&self) -> usize {
-        let least = (0..self.entries.len()).min_by_key(|at| self.entries[*at].charge.rank);
+    /// The entry with the least rank among the candidates, of which there must be one.
+    fn victim(&self, is_candidate: impl Fn(&Entry) -> bool) -> usize {
+        let candidates = (0..self.entries.len()).filter(|at| is_candidate(&self.entries[*at]));
+        let least = candidates.min_by_key(|at| self.entries[*at].charge.rank);
         least.unwrap_or_default()
     }
 
-    /// A large table leaves its entry behind, which delays the table's return.
+    /// A large table leaves its entry behind, which delays the table's return. So does a table on
+    /// probation, whose entry must keep counting its reads.
     fn evict(&mut self, at: usize) {
-        let Entry { total, charge, .. } = &self.entries[at];
-        if total.is_active() && self.accounts.budget.is_large(charge.bytes) {
+        let entry = &self.entries[at];
+        let is_large = self.accounts.budget.is_large(entry.charge.bytes);
+        if entry.total.is_active() && (is_large || entry.history.is_on_probation(is_large)) {
             self.evict_table(at);
         } else {
             self.remove(at);
@@ -335,8 +376,8 @@ impl Tenant<'_> {
     }
 
     fn evict_table(&mut self, at: usize) {
+        self.drop_table(at);
         let entry = &mut self.entries[at];
-        self.accounts.evicted.push(entry.total.take_table());
         entry.history.note_evicted(self.accounts.tick());
         entry.recharge(self.accounts);
     }

@@ -226,12 +226,12 @@ impl StoreReader for DiskReader {
             begun.add(&memtable.read().meters);
         }
         if let Some(found) = begun.finish_quickly(&version.runs) {
-            if !shared.totals.is_eviction_due() {
+            if !shared.totals.is_reclaim_due() {
                 return PendingRead::Known(Scan::Done(found));
             }
             // The caller still holds the lock of the committed state.
             return self.read(true, move |shared| {
-                shared.totals.evict();
+                shared.totals.reclaim();
                 Ok(Scan::Done(found))
             });
         }

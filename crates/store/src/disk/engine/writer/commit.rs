@@ -80,7 +80,7 @@ impl DiskStore {
             committed.totals -= hidden;
             self.shared.commit.store(self.commit, Ordering::Release);
         }
-        self.shared.totals.evict();
+        self.shared.totals.reclaim();
         self.sample_growth();
         self.forget_staged();
         Ok(())

@@ -316,7 +316,7 @@ impl DiskStore {
         };
         drop(manifest);
         drop(replaced);
-        shared.totals.evict();
+        shared.totals.reclaim();
         shared.checkpoint_bytes.store(bytes, Ordering::Relaxed);
         Ok(())
     }

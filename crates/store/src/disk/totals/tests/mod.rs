@@ -2,6 +2,8 @@
 //!
 //! Invariant: the tests count scans and bytes, and never measure time.
 
+mod calendars;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -71,6 +73,21 @@ fn new_users(tenant: u64, users: Range<u32>, time_ms: u64) -> Vec<StagedChange> 
     users.map(change).collect()
 }
 
+/// Readings of one known user, of the meters `calls` and `tokens`.
+fn readings_of(tenant: u64, count: usize, time_ms: u64) -> Vec<StagedChange> {
+    let amounts = &mut [("calls", 1.into()), ("tokens", 1.into())];
+    let version = Version::new((0, time_ms), amounts, &mut [("user", "0")]).expect("valid");
+    let tenant = name(tenant);
+    let first = FirstVersion {
+        hash: ItemHash::of_id("any"),
+        group: GroupName::of_reading(tenant.tenant(), &version, None),
+        has_id: false,
+        has_line: true,
+    };
+    let change = |_| StagedChange::First(tenant.clone(), first.clone());
+    (0..count).map(change).collect()
+}
+
 /// Uses the entries as a store's reads do.
 struct Cache {
     entries: Entries,
@@ -113,8 +130,8 @@ impl Cache {
 
     fn scans(&mut self, tenant: u64, limit: &Limit) -> bool {
         let has_scanned = self.read(tenant, limit);
-        while self.entries.is_eviction_due() {
-            self.entries.evict();
+        while self.entries.is_reclaim_due() {
+            self.entries.take_excess();
         }
         assert!(self.entries.bytes() <= self.budget.eviction_bytes());
         has_scanned
@@ -240,8 +257,8 @@ fn room_for_a_large_table_is_made_in_small_steps() {
     cache.scans_in(2, 0, &large);
     assert!(cache.read(0, &large));
     let mut steps = 0;
-    while cache.entries.is_eviction_due() {
-        assert!((1..EVICTIONS_MAX << 10).contains(&cache.entries.evict().bytes));
+    while cache.entries.is_reclaim_due() {
+        assert!((1..EVICTIONS_MAX << 10).contains(&cache.entries.take_excess().bytes));
         steps += 1;
     }
     assert!(steps > 10 && !cache.scans(0, &large), "{steps} steps");
@@ -253,7 +270,7 @@ fn a_commit_leaves_evicted_tables_to_its_caller_while_the_budget_allows() {
     let day = |day| limit("calls", period(day * DAY_MS, DAY_MS), 1_000);
     (0..20).for_each(|at| _ = cache.scans_in(2, 0, &day(at)));
     cache.entries.commit(&new_users(0, 0..1_500, 19 * DAY_MS));
-    assert!(cache.entries.evict().bytes > 0);
+    assert!(cache.entries.take_excess().bytes > 0);
     assert!(!cache.scans(0, &day(19)));
 }
 
@@ -329,4 +346,23 @@ fn a_table_that_a_commit_drops_during_its_move_hides_no_line_from_the_others() {
     (cache.entries).commit(&new_users(0, 0..7_000, DAY_MS + HOUR_MS));
     let table = snapshot(&mut cache, &calls).table.expect("kept");
     assert_eq!(table.all.count, 7_000);
+}
+
+#[test]
+fn unread_tables_survive_a_days_posts_and_go_once_they_have_doubled() {
+    let mut cache = Cache::new(64 << 20);
+    let zones = (0..12).map(|zone| limit("calls", month_from(2 * zone), 20_000));
+    let zones = Vec::from_iter(zones);
+    (zones.iter()).for_each(|zone| _ = cache.scans_in(20, 0, zone));
+    let mut tables_after = |readings: usize| {
+        let post = readings_of(0, 1_000, 25 * DAY_MS);
+        (0..readings / 1_000).for_each(|_| cache.entries.commit(&post));
+        cache.entries.assert_consistent();
+        cache.entries.tables_updated_at(&name(0), 25 * DAY_MS)
+    };
+    assert_eq!(
+        [20_000, 1_000, 1_000_000, 300_000].map(&mut tables_after),
+        [12, 4, 4, 0]
+    );
+    assert_eq!(cache.scans_in(3, 0, &zones[0]), 1);
 }
