@@ -138,6 +138,8 @@ async fn read_parts(
 
 /// Divides a list until each part is of one tenant, or is complete and has no `excess`. The parts
 /// with the greatest excess are divided first, because the limits may end the division early.
+///
+/// A complete list is usable undivided, so a failed read only ends its division.
 async fn divide(
     service: &Service,
     whole: NameList,
@@ -146,7 +148,9 @@ async fn divide(
     let Tenants::Prefix(prefix) = &whole.tenants else {
         return Ok(vec![whole]);
     };
+    let is_complete = !whole.is_truncated;
     let sorted = match service.tenant_names(prefix).await {
+        Err(_) if is_complete => return Ok(vec![whole]),
         Err(Error::Service(error)) if is_unsupported(&error) => return Ok(vec![whole]),
         sorted => sorted?,
     };
@@ -161,7 +165,12 @@ async fn divide(
             continue;
         }
         lists_left -= parts.len();
-        let Some(lists) = read_parts(service, &parts, &mut names_left).await? else {
+        let read = match read_parts(service, &parts, &mut names_left).await {
+            Err(_) if is_complete => None,
+            read => read?,
+        };
+        let Some(lists) = read else {
+            names_left = 0;
             done.push(list);
             continue;
         };
@@ -302,7 +311,7 @@ impl NameReader {
     /// and has no `excess`.
     ///
     /// # Errors
-    /// If a read fails, or is not exact.
+    /// If `whole` is truncated, and a read fails or is not exact.
     pub async fn divide(
         &self,
         whole: NameList,

@@ -86,6 +86,10 @@ async fn read_all(service: &Service, periods: &Periods, own: &Names) -> Result<N
 /// The names in the newly added charges and in `--by`.
 fn named<'a>(periods: &'a Periods, names: &Names) -> Vec<Named<'a>> {
     let (period, mut all) = (&periods[periods.newest()], Vec::new());
+    let is_in_billed_sum = |name: &String| {
+        let mut sums = (period.charges()).filter(|charge| charge.measure == Measure::Sum);
+        sums.any(|charge| names.dimensions(charge.meter).any(|known| known == name))
+    };
     for Charge {
         text,
         meter,
@@ -104,9 +108,12 @@ fn named<'a>(periods: &'a Periods, names: &Names) -> Vec<Named<'a>> {
             Measure::Distinct(name) => add(METER_FLAG, Some(name)),
             Measure::Sum | Measure::Max | Measure::Latest => add(METER_FLAG, None),
         }
-        let may_have_dimensions = has_dimensions(names, meter) || names.may_lack_dimensions(meter);
-        if measure == Measure::Sum && may_have_dimensions {
+        if measure == Measure::Sum && has_dimensions(names, meter) {
             period.by.iter().for_each(|name| add("--by", Some(name)));
+        } else if measure == Measure::Sum && names.may_lack_dimensions(meter) {
+            // The meter may have no dimensions at all, so a name that another sum has is no typo.
+            let unmatched = period.by.iter().filter(|name| !is_in_billed_sum(name));
+            unmatched.for_each(|name| add("--by", Some(name)));
         }
     }
     all

@@ -5,11 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use headcount_books::{Error, NameList, NameReader, OPEN_DIMENSION, Tenants};
+use headcount_books::{Error, NameList, NameReader, Tenants};
 use headcount_client::{ClientError, ReadError};
 
 use super::ExpireError;
-use super::carry::{CARRY, Carry};
+use super::carry::Carry;
 use super::pages::{Meter, Service};
 use crate::cli::client::retry::{retried, warn};
 
@@ -122,8 +122,6 @@ fn add_dimensions(meter: &mut Meter, list: &NameList, flags: &[Carry]) {
             let named = flags.flat_map(|flag| &flag.dimensions);
             let named = named.filter(|name| list.has_dimension(&meter.name, name));
             meter.dimensions.extend(named.cloned());
-            // These only cause the reads that look for carries and reservations.
-            (meter.dimensions).extend([CARRY, OPEN_DIMENSION].map(str::to_owned));
         }
         _ => meter
             .dimensions

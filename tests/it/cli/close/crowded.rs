@@ -4,7 +4,9 @@
 
 use serde_json::{Value, json};
 
-use super::{Books, MAY, Node, assert_warns, at, output, post, reading, recording};
+use super::{
+    Books, MAY, Node, assert_warns, at, exchange, output, post, reading, recording, server,
+};
 use crate::cli::export::failure;
 
 const EXPIRE: &str = "expire --tz UTC --yes --allow-most --before";
@@ -59,6 +61,7 @@ async fn a_truncated_list_neither_hides_a_typo_nor_invents_one() {
     fill_list(&node, "noisy").await;
     let rows = json!([
         using("noisy", 1, json!({"own": 1}), json!({"team": "x"})),
+        using("noisy", 2, json!({"seats": 1}), json!({})),
         using(
             "other",
             1,
@@ -80,6 +83,8 @@ async fn a_truncated_list_neither_hides_a_typo_nor_invents_one() {
     assert_warns(&ran, "\"gb\" is not billed");
     assert_warns(&ran, "in the readings of the tenant \"noisy\";");
     assert_warns(&close("--meter own --by taem"), "check --by");
+    let ran = close("--meter seats --meter cost --by user");
+    assert!(!ran.stderr.contains("check --by"), "{}", ran.stderr);
     assert_warns(&close("--tenant other --meter cots"), "check --meter");
     assert!(
         !close("--tenant other --meter own")
@@ -147,6 +152,83 @@ async fn balances_are_guarded_and_carried_beside_a_truncated_list() {
     assert!(sums.contains(",-8,") && sums.contains(",-75,"), "{sums}");
     let later = format!("{EXPIRE} 2025-05-03 --carry credits");
     failure(url, &later, "previous carry, so add team");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forced_expiry_carries_every_wallet_that_a_truncated_list_hides() {
+    let node = Node::start(&[]);
+    fill_list(&node, "noisy").await;
+    // The list ends within "noisy", and only that tenant has the meter `own`.
+    let wallets = [
+        ("early", "credits", "x", -11),
+        ("noisy", "credits", "x", -12),
+        ("noisy", "credits", "y", 13),
+        ("noisy", "own", "x", -14),
+        ("noisy2", "credits", "y", -15),
+        ("other", "credits", "x", -16),
+    ];
+    let rows = (0..).zip(wallets).map(|(id, (tenant, meter, team, sum))| {
+        let mut row = using(tenant, id, json!({meter: sum}), json!({"team": team}));
+        row["time"] = json!("2025-04-10T00:00:00Z");
+        row
+    });
+    post(&node, "/readings", rows.collect()).await;
+    let flags = "--force --carry credits:team --carry own:team";
+    for day in ["2025-05-02", "2025-05-03"] {
+        output(node.url(), &format!("{EXPIRE} {day} {flags}"));
+        for (tenant, meter, team, sum) in wallets {
+            let wallet = format!("--meter {meter} --where team:{team}");
+            let usage = format!("usage {wallet} --from {day} --format csv");
+            let csv = output(node.url(), &usage);
+            let is_of_tenant = |row: &&str| row.split(',').any(|cell| cell == tenant);
+            let row = csv.lines().find(is_of_tenant).unwrap_or_default();
+            assert!(row.contains(&format!(",{sum},")), "{usage}: {csv}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn many_dimensions_neither_invent_a_reservation_nor_hide_one() {
+    let node = Node::start(&[]);
+    let row = |id| {
+        let names = (0..8).map(|number| (format!("d{id}-{number}"), json!("v")));
+        using("noisy", id, json!({"credits": 1}), names.collect())
+    };
+    post(&node, "/readings", (0..140).map(row).collect()).await;
+    let dry_run = format!("{EXPIRE} 2025-06-01 --dry-run --carry credits");
+    let reserved = format!("{dry_run}:headcount_reserved");
+    failure(node.url(), &reserved, "no dimension");
+    let open = json!({"headcount_reserved": "true"});
+    let open = using("noisy", 140, json!({"credits": 1}), open);
+    post(&node, "/readings", open).await;
+    let plan = output(node.url(), &dry_run);
+    assert!(plan.contains("reservations permanent (1 in all)"), "{plan}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_complete_list_is_used_whole_if_its_division_is_refused() {
+    let node = Node::start(&[]);
+    let row = |id| using("noisy", id, json!({format!("m{id}"): 1}), json!({}));
+    post(&node, "/readings", (0..1_010).map(row).collect()).await;
+    post(&node, "/readings", reading("other", 1, "05-10", 5, 0)).await;
+    for path in ["GET /tenants?", "/noisy/meters"] {
+        let url = node.url().to_owned();
+        let proxy = server(move |(line, body), _| {
+            if line.contains(path) {
+                return "HTTP/1.1 403 Forbidden\r\nconnection: close\r\ncontent-length: 0\r\n\r\n"
+                    .to_owned();
+            }
+            exchange(&url, line, body)
+        });
+        let ran = Books::new().close(&proxy.url, MAY);
+        assert_warns(&ran, "in the readings of the tenants;");
+        let dry_run = format!("{EXPIRE} 2025-06-01 --dry-run --carry cost");
+        let plan = output(&proxy.url, &dry_run);
+        assert!(
+            plan.contains("m999") && !plan.contains("may lack"),
+            "{plan}"
+        );
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -42,7 +42,8 @@ impl Cautions {
         });
         let mut open = request(&flag.meter, "count", service.start, service.horizon);
         open.filters = vec![(OPEN_DIMENSION.to_owned(), "true".to_owned())];
-        let open_reservations = if names.dimensions.contains(OPEN_DIMENSION) {
+        let may_have_open = names.dimensions.contains(OPEN_DIMENSION) || !names.crowded.is_empty();
+        let open_reservations = if may_have_open {
             service.pages(open).total(|_, _| {}).await?
         } else {
             Decimal::ZERO

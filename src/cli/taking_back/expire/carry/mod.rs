@@ -17,7 +17,6 @@ use headcount_model::{DIMENSIONS_MAX, Decimal};
 
 use self::cautions::Cautions;
 pub(super) use self::flag::Carry;
-pub(super) use self::pairs::CARRY;
 use self::pairs::{Balance, Planner};
 use self::post::{Carried, Poster};
 use self::read::{History, Statements};

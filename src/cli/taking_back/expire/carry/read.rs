@@ -30,7 +30,8 @@ impl History {
         let mut history = Self::default();
         let mut others = Vec::from_iter(names.dimensions.iter().cloned());
         others.retain(|name| name != CARRY);
-        if others.len() == names.dimensions.len() {
+        // A crowded tenant may have been carried, although the dimensions do not show it.
+        if !names.dimensions.contains(CARRY) && names.crowded.is_empty() {
             return Ok(history);
         }
         let mut all = request(&names.name, "sum", service.start, END_OF_TIME);
