@@ -10,6 +10,7 @@ use std::sync::Arc;
 use super::{DAY_MS, HOUR_MS, MONTH_MS, name, readings_of, table_of};
 use crate::disk::sim_disk::Random;
 use crate::disk::totals::cache::TotalsCache;
+use crate::disk::totals::policy::LATEST_TABLES;
 use crate::disk::totals::table::Table;
 use crate::disk::totals::{Request, Scanned, Seeding};
 use headcount_model::{ErasedTenants, Horizon, LimitMeasure, Scope};
@@ -24,7 +25,8 @@ const WARM_UP_READS: u32 = 300;
 const NEW_PERIOD_READS: u32 = 32;
 /// The readings that each tenant posts in the steady time: at least 1,000 a day.
 const STEADY_READINGS: u64 = 60_000;
-/// After those, a reading updates at most this many tables for each table in use.
+/// After those, a reading updates at most this many tables for each table in use, and the
+/// [`LATEST_TABLES`].
 const TABLES_FACTOR_MAX: usize = 10;
 
 #[derive(Debug, Clone, Copy)]
@@ -262,10 +264,20 @@ impl Calendar {
                 }
             }
         }
-        for customer in &customers {
-            let tables = (self.cache).tables_updated_at(&name(customer.number), self.now_ms);
-            if tables > TABLES_FACTOR_MAX * customer.limits.len() {
-                return Err(format!("a reading updates {tables} tables of {customer:?}"));
+        self.judge_commits(&customers)
+    }
+
+    /// Also lets the tenants post that no longer spend.
+    fn judge_commits(&self, spending: &[Customer]) -> Result<(), String> {
+        for known in &self.known {
+            let customer = spending.iter().find(|it| it.number == known.number);
+            if customer.is_none() {
+                (0..STEADY_READINGS / 1_000).for_each(|_| self.post(known, 1_000));
+            }
+            let in_use = customer.map_or(0, |customer| customer.limits.len());
+            let tables = (self.cache).tables_updated_at(&name(known.number), self.now_ms);
+            if tables > LATEST_TABLES + TABLES_FACTOR_MAX * in_use {
+                return Err(format!("{tables} tables are updated for {in_use} in use"));
             }
         }
         Ok(())
