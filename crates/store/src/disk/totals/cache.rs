@@ -155,6 +155,11 @@ impl TotalsCache {
         self.locked(|all| std::mem::replace(all, Entries::new(self.budget)))
     }
 
+    #[cfg(test)]
+    pub(super) fn assert_consistent(&self) {
+        self.state.lock().entries.assert_consistent();
+    }
+
     /// See [`Entries::tables_updated_at`].
     #[cfg(test)]
     pub(super) fn tables_updated_at(&self, tenant: &TenantName, time_ms: u64) -> usize {

@@ -7,8 +7,8 @@
 //! 2. A tenant may use half of the cache, 64 tables and 64 entries without one, and beyond that
 //!    evicts its own.
 //! 3. Eviction takes the least recently read entry of the first [`Class`] that has one: superseded
-//!    periods, tables on probation, and all others. Reads end a probation, so no abandoned table
-//!    outranks a table in use for long.
+//!    periods, tables on probation, and all others. Reads end a probation. A table in use then
+//!    outranks every table that was read longer ago.
 //! 4. An overlapping period gets its table only after 8 scans.
 //! 5. An evicted large table is seeded again after one scan, and after up to 256 if it keeps being
 //!    evicted or never fits.
@@ -49,6 +49,8 @@ pub(super) const COMMIT_UPKEEP_MAX: u64 = 256 << 10;
 const TENANT_UPKEEP_MIN: u64 = 2 << 10;
 /// The lines that any table may take without a read, in about 2 ms.
 const UNREAD_LINES_MIN: u64 = 8 << 10;
+/// Skipping this many lines costs a table about as much as taking one.
+const SKIPS_PER_LINE: u64 = 16;
 /// How many of a tenant's most recently read tables may take more, and how many times as much. A
 /// spend has up to four limits, which must survive a busy day without a spend.
 pub(super) const LATEST_TABLES: usize = 4;
@@ -61,20 +63,23 @@ pub(super) fn gap_ms(covered: u64, wanted: u64) -> Option<u64> {
     near.contains(&wanted).then(|| covered.abs_diff(wanted))
 }
 
-/// The lines of a table.
-#[derive(Clone, Copy)]
-pub(super) struct Lines {
-    pub(super) all: u64,
-    pub(super) since_last_read: u64,
+/// What a table has cost since its last read.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Unread {
+    /// The lines that the table had at that read.
+    pub(super) held_lines: u64,
+    /// The later lines of its period that the table took, and those of other meters or values.
+    pub(super) taken_lines: u64,
+    pub(super) skipped_lines: u64,
 }
 
 /// Whether commits should keep updating a table. Adding a line costs about as much as scanning it,
 /// so a table is dropped once it has taken more lines since its last read than it had then.
 /// `is_latest` is whether the table is among the tenant's [`LATEST_TABLES`].
-pub(super) fn is_worth_its_upkeep(lines: Lines, is_latest: bool) -> bool {
-    let at_last_read = lines.all.saturating_sub(lines.since_last_read);
+pub(super) fn is_worth_its_upkeep(unread: Unread, is_latest: bool) -> bool {
+    let lines = unread.taken_lines + unread.skipped_lines / SKIPS_PER_LINE;
     let factor = if is_latest { LATEST_TABLES_FACTOR } else { 1 };
-    lines.since_last_read <= at_last_read.max(UNREAD_LINES_MIN).saturating_mul(factor)
+    lines <= (unread.held_lines.max(UNREAD_LINES_MIN)).saturating_mul(factor)
 }
 
 /// The upkeep that a tenant may still cause in a commit. All other tenants wait for that commit.

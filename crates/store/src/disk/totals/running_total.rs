@@ -9,7 +9,7 @@
 use std::ops::Range;
 use std::sync::{Arc, Weak};
 
-use super::policy::{Lines, gap_ms};
+use super::policy::{Unread, gap_ms};
 use super::table::{Table, Totals, key_of};
 use super::{Request, Subject};
 use headcount_model::{Horizon, Labels, VersionParts};
@@ -70,7 +70,7 @@ pub(super) struct RunningTotal {
     moving: Option<Box<Move>>,
     /// The table before its last copy. There is no further copy while reads still use this one.
     former: Weak<Table>,
-    lines_since_last_read: u64,
+    pub(super) unread: Unread,
 }
 
 impl RunningTotal {
@@ -83,7 +83,7 @@ impl RunningTotal {
             recent: None,
             moving: None,
             former: Weak::new(),
-            lines_since_last_read: 0,
+            unread: Unread::default(),
         }
     }
 
@@ -111,13 +111,13 @@ impl RunningTotal {
         table_end.max(target_end)
     }
 
-    pub(super) fn lines(&self) -> Lines {
+    fn reset_unread(&mut self) {
         let tables = [self.table.as_deref(), self.recent.as_deref()].into_iter();
-        let all: i64 = tables.flatten().map(|rows| rows.all.count).sum();
-        Lines {
-            all: all.max(0) as u64,
-            since_last_read: self.lines_since_last_read,
-        }
+        let lines: i64 = tables.flatten().map(|rows| rows.all.count).sum();
+        self.unread = Unread {
+            held_lines: lines.max(0) as u64,
+            ..Unread::default()
+        };
     }
 
     pub(super) fn is_source_of(&self, snapshot: &TableSnapshot) -> bool {
@@ -145,7 +145,7 @@ impl RunningTotal {
         request: usize,
     ) -> Option<TableSnapshot> {
         self.moving.take_if(|to| to.read.strong_count() == 0);
-        self.lines_since_last_read = 0;
+        self.reset_unread();
         let covered = if self.has_table() {
             self.merge_recent();
             self.period.clone()
@@ -247,6 +247,7 @@ impl RunningTotal {
             return 0;
         }
         let Some(value) = line.value(&of.meter) else {
+            self.unread.skipped_lines += u64::from(is_covered);
             return 1;
         };
         let text = |name: &String| Labels::of(line.labels).dimension(name);
@@ -259,8 +260,10 @@ impl RunningTotal {
             if let Some(table) = self.table.as_mut().filter(|_| is_covered) {
                 let table = Arc::get_mut(table);
                 (table.unwrap_or_else(|| self.recent.get_or_insert_default())).add(key, added);
-                self.lines_since_last_read += 1;
+                self.unread.taken_lines += 1;
             }
+        } else {
+            self.unread.skipped_lines += u64::from(is_covered);
         }
         (1 + of.names.len() + of.filter.len()) as u64
     }
@@ -273,6 +276,7 @@ impl RunningTotal {
         self.recent = (edges.len() > 0).then(|| Box::new(edges));
         self.table = self.table.take().or(seed.map(Arc::new));
         self.period = to.target;
+        self.reset_unread();
     }
 
     /// Takes the table and its move, and leaves the subject and the period.

@@ -144,7 +144,7 @@ impl Tenant<'_> {
     /// Ends the move of a snapshot whose scan has exceeded the tenant's share.
     pub(super) fn note_oversized(&mut self, snapshot: &TableSnapshot) {
         if let Some(at) = self.moved_by(snapshot) {
-            self.evict_table(at);
+            self.drop_table_and_back_off(at);
             self.entries[at].history.note_oversized();
         }
         self.enforce_limits();
@@ -157,7 +157,7 @@ impl Tenant<'_> {
         credit: &mut CommitCredit,
         buffer: &mut String,
     ) -> bool {
-        let (mut visited, mut last_ms) = (0, 0);
+        let (mut visited, mut last_ms, mut has_dropped) = (0, 0, false);
         for change in changes {
             change.each_line(|line, sign| {
                 let mut upkeep = 0;
@@ -171,7 +171,7 @@ impl Tenant<'_> {
                 last_ms = line.time_ms;
                 if !credit.pay(upkeep) {
                     self.drop_least_recent_table_at(line.time_ms);
-                    visited = self.entries.len();
+                    (visited, has_dropped) = (self.entries.len(), true);
                 }
             });
         }
@@ -179,16 +179,15 @@ impl Tenant<'_> {
         for at in 0..visited {
             if self.is_abandoned(at, last_ms) {
                 self.drop_table(at);
+                has_dropped = true;
             }
             self.entries[at].recharge(self.accounts);
         }
-        let bytes = self.accounts.bytes();
-        if bytes > bytes_before {
+        let has_grown = self.accounts.bytes() > bytes_before;
+        if has_grown || has_dropped {
             self.enforce_limits();
-        } else {
-            self.sort();
         }
-        bytes > bytes_before
+        has_grown
     }
 
     /// Whether a table is not worth its upkeep, beside the others that lines of `time_ms` update.
@@ -197,10 +196,12 @@ impl Tenant<'_> {
         let is_later = |other: &&Entry| {
             other.history.is_read_since(history.last_read()) && other.total.is_updated_at(time_ms)
         };
-        let is_latest = || self.entries.iter().filter(is_later).count() < LATEST_TABLES;
-        // The first test is cheap, and nearly always decides.
-        !policy::is_worth_its_upkeep(total.lines(), false)
-            && !policy::is_worth_its_upkeep(total.lines(), is_latest())
+        // Last month's table is among the latest too, if its limit has no `to`.
+        let is_latest =
+            || history.is_recent() && self.entries.iter().filter(is_later).count() < LATEST_TABLES;
+        // The first test spares most tables the pass over all entries.
+        !policy::is_worth_its_upkeep(total.unread, false)
+            && !policy::is_worth_its_upkeep(total.unread, is_latest())
     }
 
     /// Drops the least recently read table that a line of this time updates.
@@ -325,7 +326,7 @@ impl Tenant<'_> {
             let oversized = |entry: &Entry| entry.charge.bytes > share_bytes;
             match self.entries.iter().position(oversized) {
                 Some(at) if self.entries[at].total.is_active() => {
-                    self.evict_table(at);
+                    self.drop_table_and_back_off(at);
                     self.entries[at].history.note_oversized();
                 }
                 Some(at) => self.remove(at),
@@ -335,8 +336,8 @@ impl Tenant<'_> {
         self.sort();
     }
 
-    /// Entries without a table have their own limit. So many new periods displace no table, and
-    /// abandoned tables do not keep a new period from counting its scans.
+    /// Entries without a table have their own limit. Thus a burst of new periods displaces no
+    /// table, and abandoned tables do not keep a new period from counting its scans.
     fn enforce_counts(&mut self) {
         for is_active in [true, false] {
             let is_counted = |entry: &Entry| entry.total.is_active() == is_active;
@@ -369,13 +370,13 @@ impl Tenant<'_> {
         let entry = &self.entries[at];
         let is_large = self.accounts.budget.is_large(entry.charge.bytes);
         if entry.total.is_active() && (is_large || entry.history.is_on_probation(is_large)) {
-            self.evict_table(at);
+            self.drop_table_and_back_off(at);
         } else {
             self.remove(at);
         }
     }
 
-    fn evict_table(&mut self, at: usize) {
+    fn drop_table_and_back_off(&mut self, at: usize) {
         self.drop_table(at);
         let entry = &mut self.entries[at];
         entry.history.note_evicted(self.accounts.tick());

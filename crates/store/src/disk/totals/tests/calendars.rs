@@ -214,6 +214,7 @@ impl Calendar {
                 }
             }
         }
+        self.cache.assert_consistent();
         match self.random.below(6) {
             0 => self.let_strangers_pass(),
             1 => self.post(&customers[0], 20_000),
@@ -270,6 +271,7 @@ impl Calendar {
     /// Also lets the tenants post that no longer spend.
     fn judge_commits(&self, spending: &[Customer]) -> Result<(), String> {
         for known in &self.known {
+            self.cache.assert_consistent();
             let customer = spending.iter().find(|it| it.number == known.number);
             if customer.is_none() {
                 (0..STEADY_READINGS / 1_000).for_each(|_| self.post(known, 1_000));
@@ -285,7 +287,7 @@ impl Calendar {
 }
 
 #[test]
-fn after_any_history_limits_in_use_do_not_scan_and_abandoned_tables_cost_nothing() {
+fn after_any_history_limits_in_use_do_not_scan_and_commits_update_few_tables() {
     let seeds = std::env::var("HEADCOUNT_TEST_LONG").map_or(16, |_| 240);
     let broken = (0..seeds).filter_map(|seed| {
         let mut calendar = Calendar::new(seed);

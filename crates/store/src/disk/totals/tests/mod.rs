@@ -366,3 +366,17 @@ fn unread_tables_survive_a_days_posts_and_go_once_they_have_doubled() {
     );
     assert_eq!(cache.scans_in(3, 0, &zones[0]), 1);
 }
+
+#[test]
+fn lines_of_other_meters_age_a_table_too_and_a_past_month_is_not_among_the_latest() {
+    let mut cache = Cache::new(64 << 20);
+    for month in 0..3 {
+        cache.scans_in(200, 0, &limit("exports", month * MONTH_MS..u64::MAX, 1));
+    }
+    let post = readings_of(0, 1_000, 2 * MONTH_MS);
+    let mut tables_after = |readings: usize| {
+        (0..readings / 1_000).for_each(|_| cache.entries.commit(&post));
+        cache.entries.tables_updated_at(&name(0), 2 * MONTH_MS)
+    };
+    assert_eq!([100_000, 100_000].map(&mut tables_after), [3, 1]);
+}
