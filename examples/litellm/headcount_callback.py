@@ -1,13 +1,17 @@
 """A callback for the LiteLLM proxy that bills each team's calls, and enforces monthly budgets.
 
 Invariant: no id comes from a provider or a caller, and usage is billed once, in whichever order the hooks fire.
-A call that is served without usage is logged.
+A call that is served without usage is logged. A team's key reaches only the handlers that are listed here.
 """
+
+# The version is checked before LiteLLM is imported.
+# ruff: noqa: E402
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import importlib.metadata
 import json
 import logging
 import math
@@ -17,12 +21,22 @@ from datetime import datetime, timezone
 from decimal import Decimal
 from typing import Any
 
+# Another version may lack the internals below, or keep their names and serve calls without billing them.
+TESTED_LITELLM = "1.108.22"
+if (installed := importlib.metadata.version("litellm")) != TESTED_LITELLM:
+    raise RuntimeError(
+        f"Headcount's callback is tested only with LiteLLM {TESTED_LITELLM}, but {installed} is installed. "
+        f"Run: pip install 'litellm[proxy]=={TESTED_LITELLM}'"
+    )
+
 import anyio
 import litellm
-from fastapi import HTTPException
+from fastapi import HTTPException, Request
 from headcount import AsyncClient, HeadcountError, Limit, LimitExceeded, Reservation, SpendError
+from litellm.constants import UI_SESSION_TOKEN_TEAM_ID
 from litellm.integrations.custom_logger import CustomLogger
 from litellm.proxy import proxy_server
+from litellm.proxy.auth.route_checks import RouteChecks
 from litellm.proxy.common_request_processing import ProxyBaseLLMRequestProcessing
 from litellm.responses.streaming_iterator import priced_partial_on_disconnect
 
@@ -41,6 +55,34 @@ DEFAULT_DEADLINE_MS = 5000
 CALL_KEY = "headcount_call"
 # The field in which the router notes the `model_name` that it chose. The request may have used an alias.
 MODEL_KEY = "deployment_model_name"
+# What a team's key may call, as modules or functions under `litellm.proxy`. Paths would not do: a handler has several,
+# and a pass-through route can take any of them.
+TEAM_HANDLERS = {
+    # These are billed.
+    "proxy_server.chat_completion",
+    "proxy_server.completion",
+    "proxy_server.embeddings",
+    "anthropic_endpoints.endpoints.anthropic_response",
+    "response_api_endpoints.endpoints.responses_api",
+    # A stored response was billed when it was made.
+    "response_api_endpoints.endpoints.get_response",
+    "response_api_endpoints.endpoints.get_response_input_items",
+    "response_api_endpoints.endpoints.delete_response",
+    # These call no provider.
+    "proxy_server.model_list",
+    "proxy_server.model_info",
+    "proxy_server.model_info_v1",
+    "proxy_server.model_info_v2",
+    "proxy_server.model_group_info",
+    "management_endpoints.internal_user_endpoints",
+    "management_endpoints.key_management_endpoints",
+    "management_endpoints.team_endpoints",
+    "spend_tracking.spend_management_endpoints",
+}
+# The calls that must name a model, as opposed to those about a stored response.
+MODEL_CALLS = ("acompletion", "atext_completion", "aembedding", "anthropic_messages", "aresponses")
+# LiteLLM's status for a call that `cancel_on_disconnect` has cancelled.
+CALLER_LEFT = 499
 
 log = logging.getLogger("headcount.litellm")
 Json = dict[str, Any]
@@ -98,6 +140,8 @@ class Billing(CustomLogger):  # type: ignore[misc]
         # A caller can send this field too.
         for fields in internal:
             fields.pop(MODEL_KEY, None)
+        if team and call_type in MODEL_CALLS and not isinstance(model, str):
+            raise HTTPException(400, "A call without the name of a model cannot be billed. Set `model` to a string.")
         if not (team and internal and isinstance(model, str)):
             return
         check_billable(data, call_type)
@@ -137,7 +181,8 @@ class Billing(CustomLogger):  # type: ignore[misc]
     async def async_post_call_failure_hook(self, request_data: Json, user_api_key_dict: Any, **kwargs: Any) -> None:
         if call := self._find(request_data) or forgotten_call(user_api_key_dict.team_id, request_data):
             call.has_failed = True
-            await self._bill_part(call, used_before_failure(request_data))
+            caller_left = getattr(kwargs.get("original_exception"), "status_code", None) == CALLER_LEFT
+            await self._bill_part(call, used_before_failure(request_data, caller_left))
 
     async def end_stream(self, request_data: Json, stream: object, caller_left: bool) -> None:
         """Bill a response that the provider broke off, which LiteLLM counts only if the caller leaves.
@@ -221,6 +266,24 @@ class Billing(CustomLogger):  # type: ignore[misc]
             await call.end()
 
 
+def check_route(team: str | None, route: str, request: Request | None) -> None:
+    """Refuse a team every route that is not known to be billed or free. A WebSocket has no handler here."""
+    # A login to LiteLLM's admin UI gets a key of this team, which is no customer.
+    if not team or team == UI_SESSION_TOKEN_TEAM_ID:
+        return
+    handler = request.scope.get("endpoint") if request else None
+    # A middleware authenticates Prometheus, before any handler is chosen.
+    if handler is None and route.rstrip("/") == "/metrics":
+        return
+    module = getattr(handler, "__module__", "").removeprefix("litellm.proxy.")
+    if TEAM_HANDLERS.isdisjoint([module, f"{module}.{getattr(handler, '__name__', '')}"]):
+        raise HTTPException(
+            403,
+            f"Calls to {route} cannot be billed, so a team's key may not make them. "
+            "Use /v1/chat/completions, /v1/completions, /v1/messages, /v1/responses or /v1/embeddings.",
+        )
+
+
 def check_billable(data: Json, call_type: str) -> None:
     # LiteLLM would ask every model, and report only one answer.
     if "," in data["model"] and call_type == "acompletion":
@@ -249,10 +312,11 @@ def forgotten_call(team: str | None, data: Json) -> Call | None:
     return Call(team, model, str(data.get("call_type"))) if team and model else None
 
 
-def used_before_failure(data: Json) -> Amounts:
+def used_before_failure(data: Json, caller_left: bool) -> Amounts:
     usage, cost = data.get("combined_usage_object"), data.get("response_cost")
     # A caller's field of this name is no `Usage`. LiteLLM also counts the prompt of a refused call, at no cost.
-    if isinstance(usage, litellm.Usage) and (usage.completion_tokens or cost):
+    # The prompt of a cancelled call has no cost either if the model has no price, but the provider has read it.
+    if isinstance(usage, litellm.Usage) and (usage.completion_tokens or cost or caller_left):
         return amounts(usage.total_tokens, cost)
     return {}
 
@@ -320,9 +384,21 @@ def install() -> Billing:
     callback = Billing(client, budgets, deadline_ms / 1000, fail_open == "true")
     # Otherwise a caller's `"no-log": true` makes the call free.
     litellm.global_disable_no_log_param = True
+    hook_routes()
     hook_shutdown(callback)
     hook_stream_ends(callback)
     return callback
+
+
+def hook_routes() -> None:
+    """Many routes skip LiteLLM's hook before a call. This check follows every kind of authentication."""
+    should_call_route = RouteChecks.should_call_route
+
+    def check_and_continue(route: str, valid_token: Any, request: Request | None = None) -> Any:
+        check_route(valid_token.team_id, route, request)
+        return should_call_route(route=route, valid_token=valid_token, request=request)
+
+    RouteChecks.should_call_route = staticmethod(check_and_continue)
 
 
 def hook_shutdown(callback: Billing) -> None:

@@ -28,12 +28,14 @@ MODELS = {
     "claude": "anthropic/claude-sonnet-4-6",
     "first": "openai/gpt-4.1",
     "broken": "openai/gpt-4o",
+    "unpriced": "openai/unpriced",
 }
 ROUTER = {
     "fallbacks": [{"down": ["small"]}, {"first": ["broken"]}],
     "model_group_alias": {"alias": "small"},
     "disable_cooldowns": True,
 }
+PASSED_THROUGH = ["OPENAI", "ANTHROPIC", "GEMINI"]
 CHAT = "/v1/chat/completions"
 TEAMS_MAX = 500
 BUDGETS = {"*": 1_000_000, "ten": 300, "tight": 200, "zero": 0, **{f"unlimited-{n}": None for n in range(TEAMS_MAX)}}
@@ -57,7 +59,8 @@ class Gateway:
         config["model_list"] += [{"model_name": name, "litellm_params": {"model": it}} for name, it in MODELS.items()]
         for model in config["model_list"]:
             model["litellm_params"].update(api_base=provider.url, api_key="mock")
-        config["general_settings"] = {"custom_auth": "team_keys.authenticate"}
+        forwarded = {"path": "/forwarded", "target": provider.url + CHAT, "auth": True}
+        config["general_settings"] = {"custom_auth": "team_keys.authenticate", "pass_through_endpoints": [forwarded]}
         config["router_settings"] = ROUTER
         (directory / "config.yaml").write_text(yaml.safe_dump(config))
         # A copy, so that Python writes no caches into the checkout.
@@ -70,8 +73,9 @@ class Gateway:
             "PATH": os.environ["PATH"],
             "PYTHONPATH": str(directory / "packages"),
             "LITELLM_MASTER_KEY": f"sk-{os.urandom(24).hex()}",
-            "OPENAI_API_BASE": provider.url,
-            "ANTHROPIC_API_BASE": provider.url,
+            # Pass-through routes ignore `model_list`, and would otherwise call the real providers.
+            **{f"{it}_API_BASE": provider.url for it in PASSED_THROUGH},
+            **{f"{it}_API_KEY": "mock" for it in PASSED_THROUGH},
             "HEADCOUNT_URL": headcount.url,
             "HEADCOUNT_KEY": key,
             "HEADCOUNT_SPOOL": str(directory / "spool"),
@@ -112,6 +116,14 @@ class Gateway:
 
     def call(self, team: str, prompt: str = "hi", path: str = CHAT, **fields: object) -> httpx.Response:
         return self.http.send(self.request(team, prompt, path, **fields))
+
+    def connect(self, request: httpx.Request) -> socket.socket:
+        """Send the request on a connection that the test can close before the answer."""
+        headers = "".join(f"{name}: {value}\r\n" for name, value in request.headers.items())
+        caller = socket.create_connection((request.url.host, request.url.port), WAIT_MAX_S)
+        start = f"{request.method} {request.url.raw_path.decode()} HTTP/1.1"
+        caller.sendall(f"{start}\r\n{headers}\r\n".encode() + request.content)
+        return caller
 
     def readings(self, team: str) -> list[Json]:
         return self.service.http.get(f"/items/{team}/readings").raise_for_status().json()["readings"]

@@ -3,11 +3,10 @@
 LiteLLM starts slowly, so the tests share a proxy, and the test that ends it comes last.
 """
 
-import socket
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from gateway import CHAT, Gateway, new_team
+from gateway import Gateway, new_team
 from harness import WAIT_MAX_S, until
 from provider import Json
 
@@ -87,10 +86,7 @@ def test_calls_that_cannot_be_billed_are_refused(gateway: Gateway, team: str) ->
 
 def test_a_caller_who_leaves_before_the_first_chunk_frees_the_budget(gateway: Gateway) -> None:
     team = new_team("budgeted")
-    request = gateway.request(team, "SILENT", stream=True, max_tokens=5000)
-    headers = "".join(f"{name}: {value}\r\n" for name, value in request.headers.items())
-    with socket.create_connection((request.url.host, request.url.port)) as caller:
-        caller.sendall(f"POST {CHAT} HTTP/1.1\r\n{headers}\r\n".encode() + request.content)
+    with gateway.connect(gateway.request(team, "SILENT", stream=True, max_tokens=5000)):
         until(lambda: gateway.provider.seen)
     gateway.provider.released.set()
     assert sum(gateway.tokens(team, 0)) <= 30

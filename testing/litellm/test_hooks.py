@@ -2,8 +2,12 @@
 
 import asyncio
 import importlib
+import importlib.metadata
 import itertools
 import json
+import pkgutil
+import runpy
+import sys
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -147,6 +151,20 @@ def test_a_bad_setting_is_named(example: ModuleType) -> None:
         with pytest.MonkeyPatch.context() as patch, pytest.raises(ValueError, match=f"HEADCOUNT_{name}|Berlin"):
             patch.setenv(f"HEADCOUNT_{name}", value)
             example.install()
+
+
+@pytest.mark.parametrize("version", ["1.80.0", "1.108.23", "1.108.22.dev1"])
+def test_an_untested_litellm_is_refused_before_its_import(version: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    tested = importlib.metadata.version("litellm")
+    monkeypatch.setattr(importlib.metadata, "version", lambda _: version)
+    monkeypatch.setitem(sys.modules, "litellm", None)
+    with pytest.raises(RuntimeError, match=f"only with LiteLLM {tested}, but {version} is installed"):
+        runpy.run_path(str(ROOT / "examples/litellm/headcount_callback.py"))
+
+
+def test_each_listed_handler_exists(example: ModuleType) -> None:
+    for name in example.TEAM_HANDLERS:
+        assert pkgutil.resolve_name(f"litellm.proxy.{name}")
 
 
 def test_a_model_without_a_price_is_logged_once(example: ModuleType, caplog: pytest.LogCaptureFixture) -> None:
