@@ -180,8 +180,9 @@ pub enum Problem {
     TooLong,
     /// A JSON value exceeds the same limit.
     #[error(
-        "longer than {ROW_BYTES_MAX} bytes; if the rows are in an array inside it, take that out \
-         first, as with jq .data (before 1.7, jq rounds long numbers)"
+        "longer than {ROW_BYTES_MAX} bytes; if the rows are inside it, take all of them out \
+         first, as with jq .data for an array, or jq '[.[]]' for an object of rows (before 1.7, jq \
+         rounds long numbers)"
     )]
     JsonTooLong,
     /// A quoted field has no closing quote.

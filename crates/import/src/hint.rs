@@ -1,7 +1,9 @@
 //! Says what to try if a column is missing.
 //!
-//! Invariant: a guess is never applied, only suggested as a `--dry-run` command.
+//! Invariant: a guess is never applied, only suggested as a `--dry-run` command. Rows with the
+//! same id count once, so only a name that clearly means an id is guessed for the id.
 
+use std::collections::HashSet;
 use std::fmt::Write;
 
 use headcount_model::shell_word;
@@ -25,6 +27,38 @@ const GUESSES: [(&str, &str); 3] = [
     ("--time-column", "timestamp time date created occurred day"),
 ];
 
+fn plain(name: &str) -> String {
+    name.to_lowercase().replace(['_', ' ', '.', '-'], "")
+}
+
+/// Whether a name is exactly one of the guesses, such as `user` or `org`.
+pub(crate) fn is_usual_name(name: &str) -> bool {
+    let name = plain(name);
+    (GUESSES.iter()).any(|(_, words)| words.split(' ').any(|word| word == name))
+}
+
+/// Whether a name means an id by any of the guesses.
+pub(crate) fn is_likely_id(name: &str) -> bool {
+    GUESSES[0].1.split(' ').any(|word| means_id(name, word))
+}
+
+/// Whether a name means an id by this guess. `user_agent`, `paid` and `tenant_id` do not.
+fn means_id(name: &str, word: &str) -> bool {
+    let joined = plain(name);
+    if joined.contains("tenant") {
+        return false;
+    }
+    let is_id_word = |word: &str| word.eq_ignore_ascii_case("id");
+    let has_hump = (name.strip_suffix("Id").or(name.strip_suffix("ID")))
+        .is_some_and(|start| start.ends_with(char::is_lowercase));
+    let has_id_word = has_hump || name.split(['_', ' ', '.', '-', '$', '@']).any(is_id_word);
+    let endings = [word, "id", "name", "key", "address"];
+    match word {
+        "id" => has_id_word,
+        _ => joined.contains(word) && endings.iter().any(|ending| joined.ends_with(ending)),
+    }
+}
+
 /// Finds the wanted columns in a header, or returns advice on a missing or duplicate column.
 pub(crate) fn find_columns(names: &[String], rows: &Rows<'_>) -> Result<ColumnMap, String> {
     let found = ColumnMap::by(|name| find(names.iter().map(String::as_bytes), name), rows);
@@ -36,15 +70,34 @@ pub(crate) fn find_columns(names: &[String], rows: &Rows<'_>) -> Result<ColumnMa
 
 /// The message about a column that is not among `names`.
 pub(crate) fn missing(opening: &str, wanted: &str, names: &[String], rows: &Rows<'_>) -> String {
+    missing_inside(opening, wanted, names, &[], rows)
+}
+
+/// Like [`missing`], for rows inside an object with the fields `around`. Those are never guessed,
+/// because they would make that object the only row.
+pub(crate) fn missing_inside(
+    opening: &str,
+    wanted: &str,
+    names: &[String],
+    around: &[String],
+    rows: &Rows<'_>,
+) -> String {
     let mut all = names.to_vec();
     all.extend(rows.path.names().map(str::to_owned));
-    let mut text = format!("{opening} {wanted}; it has {}. ", listed(&all));
+    let mut text = format!(
+        "{opening} {wanted}; it has {}. ",
+        listed(&[around, &all].concat())
+    );
+    let around: HashSet<String> = around.iter().map(|name| name.to_lowercase()).collect();
+    all.retain(|name| !around.contains(&name.to_lowercase()));
     let is_number = |text: &str| text.parse::<u128>().is_ok();
+    let is_value = |name: &String| name.contains(|c: char| c.is_ascii_digit() || c == '@');
+    let is_table = !matches!(rows.detected.format, "json" | "ndjson" | "parquet");
     if names.iter().any(|name| name.contains(['\u{fffd}', '\0'])) {
         text += "If that is garbled, name the encoding, such as --encoding windows-1252. ";
     } else if let (Some(_), [_]) = (rows.detected.delimiter, names) {
         text += "If these are several, set --delimiter; if it is a value, --no-header. ";
-    } else if is_number(wanted) || names.iter().any(|name| is_number(name)) {
+    } else if is_table && (is_number(wanted) || names.iter().any(is_value)) {
         text += "If there is no header, use --no-header and number the columns from 1. ";
     }
     text += of_readings(wanted, rows);
@@ -133,6 +186,12 @@ fn column_flags(names: &[String], rows: &Rows<'_>) -> Vec<(&'static str, String)
     let options = rows.options;
     let wanted = options.wanted();
     let mut free: Vec<&String> = names.iter().filter(|name| !rows.is_wanted(name)).collect();
+    let containing = |name: &str, word: &str| plain(name).contains(word);
+    // `org_id` is the tenant, if the rows need one and have no other.
+    let lacks_tenant =
+        options.tenant.is_none() && !is_among(names.iter().map(String::as_bytes), 1, rows);
+    let named = |word| free.iter().copied().find(|name| containing(name, word));
+    let tenant = (GUESSES[1].1.split(' ').find_map(named)).filter(|_| lacks_tenant);
     let is_read = |(flag, _): &(&str, &str)| *flag != GUESSES[1].0 || options.tenant.is_none();
     let guesses = GUESSES.into_iter().filter(is_read);
     let flags = guesses
@@ -140,8 +199,11 @@ fn column_flags(names: &[String], rows: &Rows<'_>) -> Vec<(&'static str, String)
         .take(options.keys())
         .skip(options.has_id_from_row().into())
         .map(|(index, (flag, words))| {
-            let plain = |name: &str| name.to_lowercase().replace(['_', ' ', '.', '-'], "");
-            let likely = |word| free.iter().position(|name| plain(name).contains(word));
+            let fits = |name: &String, word: &str| match index {
+                0 => means_id(name, word) && (word != "id" || Some(name) != tenant),
+                _ => containing(name, word),
+            };
+            let likely = |word| free.iter().position(|name| fits(name, word));
             match words.split(' ').find_map(likely) {
                 _ if is_among(names.iter().map(String::as_bytes), index, rows) => {
                     (flag, wanted[index].to_owned())

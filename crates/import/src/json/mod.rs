@@ -6,6 +6,7 @@
 mod cloud_event;
 mod fields;
 mod long;
+mod nested;
 pub(crate) mod object;
 pub(crate) mod posted;
 mod reading;

@@ -23,6 +23,12 @@ const LISTED_DEPTH_MAX: usize = 3;
 /// Maximum size in bytes of a time that is an object, which bounds its depth.
 const DATE_BYTES_MAX: usize = 256;
 
+const IS_OBJECT: &str = "is an object; name its field by a dotted path";
+const NO_TEXT: &str =
+    "must be a string or an integer, not an object; name its field by a dotted path";
+const IS_COLUMN: &str = "is an object of numbered values, so it may be a whole column; write one \
+    object per row, as with orient=\"records\" in pandas";
+
 /// The names of an object's members, with the JSON of their values.
 pub(super) type Members<'a> = Vec<(Cow<'a, [u8]>, &'a str)>;
 
@@ -81,12 +87,26 @@ pub(crate) fn of_role(json: &str, role: Role) -> Value<'_> {
     match (role, json.as_bytes().first()) {
         (Role::Time, _) => time(json),
         (Role::Amount, Some(b'-' | b'0'..=b'9')) => Value::Number(json.into()),
-        (Role::Amount, Some(b'{')) => {
-            Value::Unusable("is an object; name its field by a dotted path")
-        }
+        (Role::Amount, Some(b'{')) => Value::Unusable(of_object(json, IS_OBJECT)),
         (Role::Amount, Some(b'[' | b't' | b'f')) => Value::Unusable("must be a number or a string"),
         (Role::Dimension, Some(b't' | b'f')) => Value::Text(json.as_bytes().into()),
         _ => value(json),
+    }
+}
+
+/// Whether an object has members, and all their names are integers.
+pub(super) fn is_numbered(object: &Members<'_>) -> bool {
+    let is_number =
+        |name: &[u8]| str::from_utf8(name).is_ok_and(|name| name.parse::<i128>().is_ok());
+    !object.is_empty() && object.iter().all(|(name, _)| is_number(name))
+}
+
+/// Why an object is no value. A path into numbered values would read only one of them.
+#[cold]
+fn of_object(json: &str, usually: &'static str) -> &'static str {
+    match members(json) {
+        Ok(object) if is_numbered(&object) => IS_COLUMN,
+        _ => usually,
     }
 }
 
@@ -98,9 +118,7 @@ fn value(json: &str) -> Value<'_> {
             None => "must not contain one half of a surrogate pair (\\ud800 to \\udfff)",
         },
         Some(b'n') => return Value::Null,
-        Some(b'{') => {
-            "must be a string or an integer, not an object; name its field by a dotted path"
-        }
+        Some(b'{') => of_object(json, NO_TEXT),
         Some(b'[') => "must be a string or an integer, not an array",
         Some(b't' | b'f') => "must be a string or an integer, not a boolean",
         _ if json.contains(['.', 'e', 'E']) => {
@@ -121,7 +139,7 @@ pub(crate) fn time(json: &str) -> Value<'_> {
                 time(inner)
             }
             Ok([(name, inner)]) if **name == *b"$numberLong" => value(inner),
-            _ => Value::Unusable("is an object; name its field by a dotted path"),
+            _ => Value::Unusable(of_object(json, IS_OBJECT)),
         },
         Some(b'[' | b't' | b'f') => Value::Unusable("must be a string or a number"),
         _ => value(json),

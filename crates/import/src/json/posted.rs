@@ -123,12 +123,18 @@ impl Posted {
     }
 }
 
-/// The non-null members of a field's object. A null field counts as an empty object.
+/// The non-null members of a field's object. Null counts as an empty object, and so does `[]`,
+/// as PHP writes an empty map.
 fn present<'j>(
     field: &'static str,
     json: &'j str,
 ) -> Result<impl Iterator<Item = (Cow<'j, [u8]>, &'j str)>, Problem> {
-    let all = members(if json == "null" { "{}" } else { json });
+    let is_empty_array = (json.strip_prefix('[')).is_some_and(|rest| rest.trim_start() == "]");
+    let all = members(if json == "null" || is_empty_array {
+        "{}"
+    } else {
+        json
+    });
     let all = all.map_err(|_| Problem::Unusable(field, "must be an object"))?;
     Ok(all.into_iter().filter(|(_, json)| *json != "null"))
 }

@@ -1,11 +1,13 @@
 //! Whether a JSON object has the wanted fields, and what to say if it lacks one.
 //!
-//! Invariant: a partition column in the file's path can replace a missing field.
+//! Invariant: a partition column in the file's path can replace a missing field. No command is
+//! suggested that would take an object with rows inside for one row.
 
+use super::nested::{Kind, Nested, find_nested};
 use super::object::{Members, find, objects, only_array, paths};
 use crate::columns::names_of;
 use crate::hint;
-use crate::quote::shown;
+use crate::quote::{listed, shown};
 use crate::rows::Rows;
 
 /// Whether the object or the file's path supplies the wanted value `index`.
@@ -20,31 +22,67 @@ pub(super) fn is_row(object: &Members<'_>, rows: &Rows<'_>) -> bool {
     (0..rows.options.keys()).all(|index| has(object, index, rows))
 }
 
+fn names(object: &Members<'_>) -> Vec<String> {
+    paths(object).into_iter().map(|(path, _)| path).collect()
+}
+
 pub(super) fn missing(path: &str, object: &Members<'_>, rows: &Rows<'_>) -> String {
-    let names =
-        |object: &Members<'_>| Vec::from_iter(paths(object).into_iter().map(|(path, _)| path));
-    let has_rows = |json: &str| {
-        json.strip_prefix('[')
-            .is_some_and(|rest| rest.trim().starts_with('{'))
+    let (own, nested) = (names(object), find_nested(object, rows));
+    if nested.is_empty() || is_row(object, rows) {
+        return hint::missing("the row has no field", path, &own, rows);
+    }
+    if let [
+        Nested {
+            path: name,
+            kind: Kind::Array,
+        },
+    ] = &nested[..]
+        && rows.element.is_none()
+        && own.contains(name)
+        && !own.iter().any(|name| rows.is_wanted(name))
+        && let Some(first) = only_array(object).and_then(|array| objects(array).next())
+        && let Some(lacking) = (0..rows.options.keys()).find(|&index| !has(&first, index, rows))
+        && find_nested(&first, rows).is_empty()
+    {
+        let opening = format!("the row, with its array {}, has no field", shown(name));
+        return hint::missing_inside(&opening, rows.wanted[lacking], &names(&first), &own, rows);
+    }
+    format!(
+        "{}; the object around them has no field {path}, but {}. Name its fields with flags only \
+         if the whole object is one row",
+        extraction(&nested),
+        listed(&own)
+    )
+}
+
+/// How to get at the rows in these places.
+fn extraction(nested: &[Nested]) -> String {
+    const JQ: &str = "(before 1.7, jq rounds long numbers)";
+    let [Nested { path, kind }] = nested else {
+        let paths = Vec::from_iter(nested.iter().map(|place| place.path.clone()));
+        return format!(
+            "if the rows are in {}, take them out of each first {JQ}",
+            listed(&paths)
+        );
     };
-    let Some((name, _)) = object.iter().find(|(_, json)| has_rows(json)) else {
-        return hint::missing("the row has no field", path, &names(object), rows);
-    };
-    let is_wanted = |name: &String| rows.is_wanted(name);
-    let mut all = names(object);
-    let opening = match only_array(object).and_then(|array| objects(array).next()) {
-        Some(first) if !all.iter().any(is_wanted) && !is_row(&first, rows) => {
-            all.extend(names(&first));
-            let lacking = (0..rows.options.keys()).find(|&index| !has(&first, index, rows));
-            let path = lacking.map_or(path, |index| rows.wanted[index]);
-            let opening = format!("the row, with its array {}, has no field", shown(name));
-            return hint::missing(&opening, path, &all, rows);
+    match kind {
+        Kind::Array => {
+            format!(
+                "if the rows are in the array {}, take them out first {JQ}",
+                shown(path)
+            )
         }
-        _ => format!(
-            "if the rows are in the array {}, take that out first, as with jq 1.7 or later; the \
-             object around it has no field",
-            shown(name)
+        Kind::Keyed if path.is_empty() => format!(
+            "if the rows are the values of this object, write them as an array, as with PHP's \
+             array_values() or jq '[.[]]' {JQ}"
         ),
-    };
-    hint::missing(&opening, path, &all, rows)
+        Kind::Keyed => format!(
+            "if the rows are the values of the object {}, write them as an array, as with PHP's \
+             array_values() or jq {JQ}",
+            shown(path)
+        ),
+        Kind::Columns => "if the fields are columns of numbered values, write one object per row, \
+                          as with orient=\"records\" in pandas"
+            .to_owned(),
+    }
 }

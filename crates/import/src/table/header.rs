@@ -117,8 +117,8 @@ impl Header {
         let attached = if rows.names_nothing() { 0 } else { attached };
         if attached > if may_be_value { 0 } else { ROW_LIKE_TITLES_MAX } {
             let why = format!(
-                "this could be the header, but rows come before it. If it is, use --skip-lines {}; \
-                 if not, see {}",
+                "this could be the header, but rows come before it. If it is, use --skip-lines {}, \
+                 which leaves them out; if not, see {}",
                 record.line - 1,
                 not_found(above.iter(), rows)
             );

@@ -118,3 +118,100 @@ fn an_array_may_be_longer_than_a_row_but_must_end() {
         &["1@a", "! line 2: the JSON value…"],
     );
 }
+
+#[test]
+fn no_command_is_suggested_for_an_object_with_rows_inside() {
+    let (a, b) = (r#"{"id":1,"tenant":"a"}"#, r#"{"id":3,"tenant":"a","x":0}"#);
+    for (shape, advice) in [
+        (r#"{"0":A,"2":B}"#, "array_values()"),
+        (r#"{"ann":A,"bob":B,"org":"a"}"#, "array_values()"),
+        (r#"[{"user1":A,"user2":B}]"#, "array_values()"),
+        (
+            r#"{"job_id":7,"data":{"0":A,"2":B}}"#,
+            r#"the object "data""#,
+        ),
+        (
+            r#"{"job_id":7,"org":"a","new":[A],"old":[B]}"#,
+            r#""new" "old""#,
+        ),
+        (
+            r#"{"job_id":7,"org":"a","hits":{"hits":[A,B]}}"#,
+            r#""hits.hits""#,
+        ),
+        (
+            r#"[{"page_id":7,"org":"a","data":[A,B]}]"#,
+            r#"the array "data""#,
+        ),
+        (
+            r#"{"query_id":7,"org":"a","rows":[[1],[3]]}"#,
+            r#"the array "rows""#,
+        ),
+        (
+            r#"{"user":{"0":1,"1":3},"org":{"0":"a","1":"a"}}"#,
+            "records",
+        ),
+        (
+            r#"{"id":{"0":1,"1":3},"tenant":{"0":"a","1":"a"}}"#,
+            "records",
+        ),
+    ] {
+        let told = events(shape.replace('A', a).replace('B', b).as_bytes(), "").concat();
+        assert!(told.contains(advice), "{shape}: {told}");
+        assert!(
+            !told.contains("Try:") && !told.contains("dotted"),
+            "{shape}: {told}"
+        );
+    }
+}
+
+#[test]
+fn the_guessed_id_does_not_merge_rows() {
+    for (content, flags) in [
+        (
+            r#"{"user_id":7,"data":[{"uuid":1,"org":"a"}]}"#,
+            "uuid --tenant-column org",
+        ),
+        (
+            r#"{"uuid":7,"org":"a","data":[{"uuid":1,"org":"a"}]}"#,
+            "COLUMN --tenant NAME",
+        ),
+        (
+            r#"{"user":{"id":1},"org":{"id":"a"}}"#,
+            "user.id --tenant-column org.id",
+        ),
+        (
+            r#"[{"userId":1,"org":"a","tags":[{"k":1},{"k":2}]}]"#,
+            "userId --tenant-column org",
+        ),
+        (
+            "org_id,paid,user_agent,orderId\n",
+            "orderId --tenant-column org_id",
+        ),
+        ("tenant_id,sku\n", "COLUMN --tenant-column tenant_id"),
+        (
+            "user1,team-a\nuser2,team-a\n",
+            "COLUMN --tenant-column team-a",
+        ),
+    ] {
+        let told = events(content.as_bytes(), "").concat();
+        assert!(
+            told.ends_with(&format!("--id-column {flags} --dry-run")),
+            "{told}"
+        );
+        assert_eq!(
+            told.contains("--no-header"),
+            content.starts_with("user1"),
+            "{told}"
+        );
+    }
+}
+
+#[test]
+fn an_empty_array_is_no_dimensions() {
+    let with = |json| {
+        let row = r#"{"id":1,"tenant":"a","time":1746100800,"values":{"n":1},"dimensions":X}"#;
+        events(row.replace('X', json).as_bytes(), "time=time posted")
+    };
+    assert_eq!(with("[ ]"), with("{}"));
+    assert_ne!(with("[1]"), with("{}"));
+}

@@ -1,0 +1,114 @@
+//! Finds the places inside a JSON object that may hold rows of their own.
+//!
+//! Invariant: the result only shapes advice. Flags that are guessed for such an object would load
+//! one row in place of many, so in doubt a place is reported.
+
+use std::collections::HashSet;
+
+use super::object::{Members, is_numbered, members, objects, paths};
+use crate::hint::{is_likely_id, is_usual_name};
+use crate::rows::Rows;
+
+/// Maximum depth of the objects that are searched.
+const DEPTH_MAX: usize = 4;
+
+/// A place that may hold rows.
+pub(super) struct Nested {
+    /// The dotted path; empty for the object itself.
+    pub path: String,
+    pub kind: Kind,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Kind {
+    Array,
+    /// An object with a row under each name, as PHP writes an array with gaps.
+    Keyed,
+    /// An object of columns whose cells are named by row numbers, as pandas writes a table.
+    Columns,
+}
+
+pub(super) fn find_nested(object: &Members<'_>, rows: &Rows<'_>) -> Vec<Nested> {
+    let mut found = Vec::new();
+    let is_column = |json| members(json).is_ok_and(|cells| is_numbered(&cells));
+    if !object.is_empty() && object.iter().all(|(_, json)| is_column(json)) && !is_numbered(object)
+    {
+        let has_cells = |json| members(json).is_ok_and(|cells| !cells[0].1.starts_with('{'));
+        if has_cells(object[0].1) {
+            let (path, kind) = (String::new(), Kind::Columns);
+            return vec![Nested { path, kind }];
+        }
+    }
+    search(object, "", 0, rows, &mut found);
+    found
+}
+
+fn search(
+    object: &Members<'_>,
+    path: &str,
+    depth: usize,
+    rows: &Rows<'_>,
+    found: &mut Vec<Nested>,
+) {
+    if is_keyed(object, depth == 0, rows) {
+        let (path, kind) = (path.to_owned(), Kind::Keyed);
+        return found.push(Nested { path, kind });
+    }
+    for (name, json) in object
+        .iter()
+        .filter(|(_, json)| json.starts_with(['[', '{']))
+    {
+        let name = String::from_utf8_lossy(name);
+        let path = match depth {
+            0 => format!("{name:.200}"),
+            _ => format!("{path}.{name:.200}"),
+        };
+        if may_be_rows(json, rows) {
+            let kind = Kind::Array;
+            found.push(Nested { path, kind });
+        } else if let (Ok(inner), true) = (members(json), depth < DEPTH_MAX) {
+            search(&inner, &path, depth + 1, rows, found);
+        }
+    }
+}
+
+fn is_id(name: &str, rows: &Rows<'_>) -> bool {
+    rows.is_wanted(name) || is_likely_id(name)
+}
+
+/// Whether `json` is an array of objects with ids. Outside an array of rows, where an object is
+/// often a whole response, any array of several objects or arrays qualifies.
+fn may_be_rows(json: &str, rows: &Rows<'_>) -> bool {
+    let Some(elements) = json.strip_prefix('[') else {
+        return false;
+    };
+    let has_id = |first: Members<'_>| paths(&first).iter().any(|(path, _)| is_id(path, rows));
+    let mut inner = objects(json);
+    inner.next().is_some_and(has_id)
+        || rows.element.is_none()
+            && (inner.next().is_some() || elements.trim_start().starts_with('['))
+}
+
+/// Whether the members of an object look like rows: numbered objects, or objects that are alike.
+/// `{"user":{"id":1},"org":{"id":2}}` is one row, which its names reveal.
+fn is_keyed(object: &Members<'_>, is_outermost: bool, rows: &Rows<'_>) -> bool {
+    let is_all_objects = is_outermost && object.iter().all(|(_, json)| json.starts_with('{'));
+    let mut seen = HashSet::new();
+    for (name, json) in object.iter().filter(|(_, json)| json.starts_with('{')) {
+        let name = String::from_utf8_lossy(name);
+        if name.parse::<i128>().is_ok() {
+            return true;
+        } else if is_usual_name(&name) {
+            continue;
+        }
+        let is_key = is_all_objects || name.contains(|letter: char| letter.is_ascii_digit());
+        let inner = paths(&members(json).unwrap_or_default());
+        let mut telling = inner
+            .into_iter()
+            .filter(|(path, _)| is_key || is_id(path, rows));
+        if telling.any(|(path, _)| !seen.insert(path)) {
+            return true;
+        }
+    }
+    false
+}
