@@ -51,6 +51,7 @@ pub(crate) fn read<S: Shape>(
             });
         }
     }
+    collector.explain(format, text);
     collector.finish()
 }
 

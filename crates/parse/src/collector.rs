@@ -5,7 +5,8 @@
 use serde::de::MapAccess;
 
 use crate::faults::{Faults, ItemLocation};
-use crate::options::{Layout, Rules};
+use crate::found::Body;
+use crate::options::{Format, Layout, Rules};
 use crate::outcome::{Items, ParseError};
 use crate::plain::Scanner;
 use headcount_model::GroupedItems;
@@ -44,6 +45,11 @@ pub(crate) trait Shape {
 
     /// The tenant that an element names, valid or not.
     fn tenant<'f>(&'f self, fields: &'f Self::Fields<'_>) -> Option<&'f str>;
+
+    /// The paths of the fields that every element must have.
+    fn required(&self) -> Vec<&str> {
+        vec!["id", "tenant"]
+    }
 
     /// Whether the shape's own size limit is reached, even if the item limit is not.
     fn is_full(&self) -> bool {
@@ -141,6 +147,18 @@ impl<'r, S: Shape> Collector<'r, S> {
         }
         self.read += 1;
         true
+    }
+
+    /// Adds to the errors of missing fields what the body `text`, which has been read, has instead.
+    pub(crate) fn explain(&mut self, format: Format, text: &[u8]) {
+        if self.faults.has_errors() && !self.has_too_many {
+            let required = &self.shape.required();
+            self.faults.explain(&Body {
+                format,
+                text,
+                required,
+            });
+        }
     }
 
     pub(crate) fn finish(mut self) -> Result<Items, ParseError> {

@@ -15,6 +15,7 @@ use crate::faults::{Faults, ItemLocation, REPEATED, When};
 use crate::item::{ItemFields, ItemShape};
 use crate::json::{Field, FieldName, Written, field_of_json, next_name};
 use crate::plain::Scanner;
+use crate::zoned::without_zone;
 use crate::{ItemError, Reason};
 use headcount_calendar::{
     Numbers, TimeError, event_quarter, parse_instant_in, parse_instant_ms, parse_unix,
@@ -137,7 +138,8 @@ impl Clock<'_> {
             return None;
         };
         let text = field_of_json(json);
-        let read = parse_instant_ms(text.text().unwrap_or(json), Numbers::Json, self.zone);
+        let read = without_zone(text.text().unwrap_or(json))
+            .and_then(|text| parse_instant_ms(text, Numbers::Json, self.zone));
         faults.checked(place, "time", read).map(i64::cast_unsigned)
     }
 
@@ -155,7 +157,11 @@ impl Clock<'_> {
         }
         match field_of_json(json) {
             // Many writers of JSON put integers of 64 bits in quotes.
-            Field::Text(text) => Ok(parse_instant_in(&text, Numbers::Plain, self.zone)?),
+            Field::Text(text) => Ok(parse_instant_in(
+                without_zone(&text)?,
+                Numbers::Plain,
+                self.zone,
+            )?),
             Field::Other(found) => Err(TimeFault::Other(found)),
             _ => Err(TimeError::Form.into()),
         }

@@ -4,6 +4,7 @@
 
 use std::fmt::Display;
 
+use crate::found::Body;
 use crate::ignored::{Ignored, Sign, Suspect};
 use crate::json::Field;
 use crate::{
@@ -29,6 +30,12 @@ pub(crate) const UNPAIRED: &str =
 /// What is wrong with a [`Field::Inexact`].
 const INEXACT: &str = "must not be a number with a fraction or an exponent: write all digits of \
                        the integer, or put it in quotes";
+
+/// The JSON Pointer to a nested field.
+pub(crate) fn pointer_to<'n>(path: impl Iterator<Item = &'n str>) -> String {
+    let escaped = |name: &str| format!("/{}", name.replace('~', "~0").replace('/', "~1"));
+    path.map(escaped).collect()
+}
 
 /// Where an item is.
 #[derive(Debug, Clone, Copy)]
@@ -183,8 +190,7 @@ impl<'r> Faults<'r> {
 
     /// Adds an error for the nested field at `path`.
     pub(crate) fn of_path(&mut self, place: ItemLocation, path: &[&str], why: &dyn Display) {
-        let escaped = |name: &&str| format!("/{}", name.replace('~', "~0").replace('/', "~1"));
-        let pointer = String::from_iter(path.iter().map(escaped));
+        let pointer = pointer_to(path.iter().copied());
         self.add(place, &pointer, format!("{} {why}", path.join(".")));
     }
 
@@ -296,6 +302,19 @@ impl<'r> Faults<'r> {
                 code,
             });
         }
+    }
+
+    /// Whether there are errors to return.
+    pub(crate) fn has_errors(&self) -> bool {
+        !self.errors.is_empty() && !self.lack_room
+    }
+
+    /// Adds to the errors of missing fields what `body` has instead.
+    pub(crate) fn explain(&mut self, body: &Body<'_>) {
+        body.explain(&mut self.errors, &mut |bytes| match &mut self.invalid {
+            Invalid::RefusesAll => true,
+            Invalid::IsLeftOut(room) => room(2 * bytes),
+        });
     }
 
     /// Returns how many of the `read` items were left out, and their errors.

@@ -6,6 +6,7 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 use crate::json::{Field, each_member, field_of_json};
+use crate::zoned::without_zone;
 use headcount_calendar::{TimeError, looks_like_ticks, parse_time, parse_unix};
 
 /// The usual names of the time of a record.
@@ -157,8 +158,10 @@ fn time_sign(name: &str, text: &str) -> Option<Sign> {
     } else {
         Sign::Value
     };
-    let is_time = matches!(parse_time(text), Ok(_) | Err(TimeError::NoOffset))
-        || (sign > Sign::Value && could_be_time(text));
+    let is_time = matches!(
+        without_zone(text).and_then(parse_time),
+        Ok(_) | Err(TimeError::NoOffset)
+    ) || (sign > Sign::Value && could_be_time(text));
     let is_other = || {
         OTHER_TIMES
             .iter()

@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use serde::de::{DeserializeSeed, Deserializer, MapAccess, Visitor};
+use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
 use crate::plain::Plain;
@@ -137,6 +137,32 @@ impl<'de, F: FnMut(Cow<'de, str>, &'de str)> Visitor<'de> for Members<F> {
     fn visit_map<A: MapAccess<'de>>(mut self, mut object: A) -> Result<(), A::Error> {
         while let Some(name) = next_name::<A, true>(&mut object)? {
             (self.0)(name, object.next_value::<&RawValue>()?.get());
+        }
+        Ok(())
+    }
+}
+
+/// Passes the index and the JSON of each element of an array to `take`, until that returns false.
+/// Its syntax has been checked.
+pub(crate) fn each_element(json: &str, take: impl FnMut(usize, &str) -> bool) {
+    let _ = serde_json::Deserializer::from_str(json).deserialize_seq(Elements(take));
+}
+
+struct Elements<F>(F);
+
+impl<'de, F: FnMut(usize, &str) -> bool> Visitor<'de> for Elements<F> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an array")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut array: A) -> Result<(), A::Error> {
+        let mut index = 0;
+        while let Some(element) = array.next_element::<&RawValue>()?
+            && (self.0)(index, element.get())
+        {
+            index += 1;
         }
         Ok(())
     }

@@ -17,6 +17,7 @@ mod event;
 mod event_tests;
 mod faults;
 mod findings;
+mod found;
 mod ignored;
 mod item;
 mod json;
@@ -35,6 +36,7 @@ mod reading_tests;
 mod seeds;
 #[cfg(test)]
 mod tests;
+mod zoned;
 
 use crate::body::read;
 use crate::cloud_event::CloudEventShape;

@@ -142,6 +142,10 @@ impl Shape for NamedShape<'_> {
         tenant_of(self.layout, &fields.tenant)
     }
 
+    fn required(&self) -> Vec<&str> {
+        self.layout.required()
+    }
+
     fn clear(&mut self) {
         self.items = Grouper::default();
     }

@@ -74,7 +74,9 @@ fn an_item_that_lacks_a_named_field_is_invalid() {
     let layout = of_tenant(paths("user.id", "org", "a/b"));
     let body = r#"{"id":1,"tenant":"a","time":1746100800,"user":[{"id":1}]}"#;
     let expected = [
-        "/user/id: user.id is missing",
+        "/user/id: user.id is missing. Found an object with \"id\", \"tenant\", \"time\", \
+         \"user\" (an array); expected an object with user.id, org, a/b, or an array of such \
+         objects. If the items are inside this object, send them all without it",
         "/org: org is missing",
         "/a~1b: a/b is missing",
     ];

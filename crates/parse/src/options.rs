@@ -88,6 +88,14 @@ impl Layout {
         };
         named.as_deref().unwrap_or(name)
     }
+
+    /// The paths that every item must have.
+    pub(crate) fn required(&self) -> Vec<&str> {
+        let needs_tenant = self.tenant.is_none() || self.tenant_field.is_some();
+        let tenant = needs_tenant.then(|| self.path("tenant"));
+        let paths = [Some(self.path("id")), tenant, self.time_field.as_deref()];
+        paths.into_iter().flatten().collect()
+    }
 }
 
 /// Which time items get. The number is the present Unix time, in seconds.

@@ -21,6 +21,7 @@ use crate::json::{Field, Written, each_member, field_of_json, next_name};
 use crate::named::{checked_tenant, tenant_of};
 use crate::path::Search;
 use crate::plain::Scanner;
+use crate::zoned::without_zone;
 use crate::{Layout, Reason};
 use headcount_calendar::parse_time_us;
 use headcount_model::{
@@ -36,6 +37,10 @@ const SHOWN_CHARS_MAX: usize = 64;
 
 const UNKNOWN: &str = "is not a field of a reading, which has tenant, id, time, values, dimensions \
                        and revision. To take other JSON as it is, add values= to the URL";
+
+const FIELDS: [&str; 6] = ["tenant", "id", "time", "values", "dimensions", "revision"];
+
+const OTHER_CASE: &str = "is not a field of a reading: write its name in lower case";
 
 const NO_REVISION: &str = "must be a whole number from 0 to 2^63 - 1, or a time like \
                            2025-05-01T12:00:00Z; one without an offset needs tz= in the URL";
@@ -194,7 +199,8 @@ impl ReadingRules<'_> {
                 let number = digits
                     .and_then(|digits| digits.parse().ok())
                     .filter(|revision| *revision <= REVISION_MAX);
-                let time = || parse_time_us(field.text()?, self.layout.zone.as_ref()).ok();
+                let zone = self.layout.zone.as_ref();
+                let time = || parse_time_us(without_zone(field.text()?).ok()?, zone).ok();
                 match named {
                     None => number.ok_or("must be a whole number from 0 to 2^63 - 1"),
                     Some(_) => number.or_else(time).ok_or(NO_REVISION),
@@ -326,7 +332,10 @@ impl Members<'_, '_> {
         match present(object) {
             None => {}
             Some(Err(why)) => self.refuse(&[field], why),
-            Some(Ok(json)) if !json.starts_with('{') => self.refuse(&[field], "must be an object"),
+            Some(Ok(json)) if is_empty_array(json) => {}
+            Some(Ok(json)) if !json.starts_with('{') => {
+                self.refuse(&[field], r#"must be an object, like {"name":1}"#);
+            }
             Some(Ok(json)) => each_member(json, |name, json| {
                 if json == "null" || has_failed || all.len() > most {
                     return;
@@ -359,6 +368,11 @@ impl Members<'_, '_> {
         }
         all
     }
+}
+
+/// PHP and Lua write an empty map as `[]`.
+fn is_empty_array(json: &str) -> bool {
+    (json.strip_prefix('[')).is_some_and(|rest| rest.trim_ascii_start() == "]")
 }
 
 fn shortened(name: &str) -> &str {
@@ -458,7 +472,9 @@ impl Shape for ReadingShape<'_> {
             return;
         };
         if let Some(name) = fields.unknown.as_ref().filter(|_| self.rules.is_strict()) {
-            return faults.of_reading(place, &[shortened(name)], &UNKNOWN);
+            let is_other_case = FIELDS.iter().any(|field| field.eq_ignore_ascii_case(name));
+            let why = if is_other_case { OTHER_CASE } else { UNKNOWN };
+            return faults.of_reading(place, &[shortened(name)], &why);
         }
         let version = self.rules.version(fields, time_ms, place, faults);
         if let Some(version) = version.filter(|_| !faults.refuse_all()) {
@@ -482,6 +498,15 @@ impl Shape for ReadingShape<'_> {
             (Some(shape), Some(event)) => shape.tenant(event),
             _ => tenant_of(self.rules.layout, &fields.tenant),
         }
+    }
+
+    fn required(&self) -> Vec<&str> {
+        if let Some(shape) = &self.cloud_events {
+            return shape.required();
+        }
+        let mut paths = self.rules.layout.required();
+        paths.extend(self.rules.mapping.values.is_empty().then_some("values"));
+        paths
     }
 
     fn is_full(&self) -> bool {

@@ -244,3 +244,32 @@ fn names_from_the_url_do_not_multiply_a_body_without_limit() {
         "{refused:?}"
     );
 }
+
+#[test]
+fn an_empty_array_is_no_dimensions() {
+    let with = |dimensions| own(&format!(r#""values":{{"a":1}},"dimensions":{dimensions}"#));
+    assert_eq!([with("[]"), with("[\n ]")], [with("{}"), with("{}")]);
+    assert!(with("[1]").starts_with("/dimensions dimensions must be an object"));
+    assert!(own(r#""values":[]"#).starts_with("/values values must have 1 to 16"));
+    assert!(own(r#""Values":{"a":1}"#).ends_with("in lower case"));
+}
+
+#[test]
+fn the_offset_before_a_zone_in_brackets_fixes_the_time() {
+    let at = |time| own(&format!(r#""values":{{"a":1}},"time":"{time}""#));
+    for time in [
+        "2025-05-01T14:00:00.25+02:00[Europe/Berlin]",
+        "2025-05-01T12:00:00.250Z[Asia/Tokyo][u-ca=japanese]",
+        "2025-05-01T14:00:00.25+02:00[GMT+02:00]",
+    ] {
+        assert_eq!(at(time), "a///0,1746100800250,1");
+    }
+    assert!(at("2025-05-01T14:00[Europe/Berlin]").contains("an offset"));
+    for time in [
+        "1746100800[UTC]",
+        "2025-05-01T12:00Z[]",
+        "2025-05-01T12:00Z]",
+    ] {
+        assert!(at(time).starts_with("/time time must be like"), "{time}");
+    }
+}

@@ -212,12 +212,14 @@ fn half_of_a_surrogate_pair_is_one_items_fault() {
         }
     }
     let no_item = "must be an object with the fields id and tenant, not a string";
+    let no_id = "id is missing. Found an object with \"\"; expected an object with id, tenant, or \
+                 an array of such objects";
     assert_eq!(invalid(r#" "\ud800" "#), [expect(0, "", no_item)]);
     assert_eq!(
         invalid(r#"[{"id":"1","tenant":"a"}, "\ud800" ,{"\ud800":1}]"#),
         [
             expect(1, "/1", no_item),
-            expect(2, "/2/id", "id is missing"),
+            expect(2, "/2/id", no_id),
             expect(2, "/2/tenant", "tenant is missing"),
         ]
     );

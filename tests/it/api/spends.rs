@@ -217,3 +217,27 @@ async fn only_spends_with_an_expired_limit_or_id_fail() {
         assert!(metrics.contains(&line), "{line}");
     }
 }
+
+#[tokio::test]
+async fn a_body_of_another_shape_is_told_what_was_found_and_what_is_expected() {
+    let node = Node::start(&[]);
+    let item = json!({"id": 1, "tenant": "a"});
+    for (body, found) in [
+        (json!({"ID": 1, "Tenant": "a"}), r#""ID", "Tenant";"#),
+        (json!({"batch": [item]}), r#""batch""#),
+        (json!({"0": item, "2": item}), r#""2""#),
+        (json!({format!("\n{}", "é".repeat(5_000)): 1}), r#""\néé"#),
+    ] {
+        for path in ["/items", "/events", "/readings", "/voids", "/spend"] {
+            let answer = ApiResponse::of(node.request(Method::POST, path).json(&body)).await;
+            answer.assert_problem(422, "invalid-items");
+            let detail = answer.json["errors"][0]["detail"].as_str().expect("text");
+            let is_told = detail.contains(found) && detail.contains("; expected");
+            assert!(is_told && detail.len() < 400, "{path}: {detail}");
+        }
+    }
+    let of_php_and_java =
+        json!({"dimensions": [], "time": "2025-05-14T11:00+02:00[Europe/Berlin]"});
+    let admitted = spend(&node, with(reading(1, 4), of_php_and_java), limit(9)).await;
+    assert_eq!(admitted, "new 5");
+}

@@ -38,6 +38,10 @@ impl<S: Shape> Shape for General<S> {
         self.0.tenant(fields)
     }
 
+    fn required(&self) -> Vec<&str> {
+        self.0.required()
+    }
+
     fn clear(&mut self) {
         self.0.clear();
     }
@@ -126,7 +130,7 @@ fn one_wrong_character_anywhere_is_read_alike() {
 }
 
 fn object() -> impl Strategy<Value = String> {
-    let name = r#""(id|id|tenant|tenant|time|value|specversion|x|\\u0069d|\\ud800)""#;
+    let name = r#""(id|id|ID|tenant|tenant|dimensions|time|value|specversion|x|\\u0069d|\\ud800)""#;
     let value = prop_oneof![
         8 => r#""[a.é]{0,12}""#,
         4 => "[0-9]|1746091800|\"1746091800\"",

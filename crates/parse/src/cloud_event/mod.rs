@@ -20,6 +20,7 @@ use crate::event::NOT_SUMMED;
 use crate::faults::{Faults, ItemLocation, MISSING, REPEATED, UNPAIRED, When};
 use crate::ignored::Ignored;
 use crate::json::{Field, FieldName, field, next_name};
+use crate::zoned::without_zone;
 use crate::{ItemError, ParseError};
 use headcount_calendar::{Numbers, TimeError, event_quarter, parse_instant};
 use headcount_model::{
@@ -149,7 +150,10 @@ impl<'a> Attributes<'a> {
     fn quarter(&self, now: i64) -> Result<Quarter, Fault> {
         match self.text(Name::Time) {
             Err(Fault::Missing) => Ok(Quarter::nearest(now)),
-            text => Ok(event_quarter(parse_instant(text?, Numbers::Plain)?, now)?),
+            text => {
+                let seconds = parse_instant(without_zone(text?)?, Numbers::Plain)?;
+                Ok(event_quarter(seconds, now)?)
+            }
         }
     }
 }
@@ -279,6 +283,10 @@ impl Shape for CloudEventShape {
 
     fn tenant<'f>(&'f self, event: &'f Attributes<'_>) -> Option<&'f str> {
         event.text(Name::Subject).ok()
+    }
+
+    fn required(&self) -> Vec<&str> {
+        vec!["specversion", "type", "source", "id", "subject"]
     }
 
     fn clear(&mut self) {

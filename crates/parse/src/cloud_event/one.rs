@@ -10,6 +10,7 @@ use crate::body::unpaired_line;
 use crate::collector::{RawItem, Shape};
 use crate::faults::{Faults, ItemLocation};
 use crate::seeds::ItemSeed;
+use crate::zoned::without_zone;
 use crate::{Invalid, ParseError};
 use headcount_calendar::{Numbers, parse_instant};
 
@@ -52,6 +53,6 @@ pub fn parse_cloud_event(json: &str, now: i64) -> Result<CloudEvent, String> {
     Ok(CloudEvent {
         tenant: event.text(Name::Subject).unwrap_or_default().to_owned(),
         id: shape.id,
-        time: time.and_then(|text| parse_instant(text, Numbers::Plain).ok()),
+        time: time.and_then(|text| parse_instant(without_zone(text).ok()?, Numbers::Plain).ok()),
     })
 }

@@ -20,6 +20,7 @@ use headcount_model::{ITEM_ID_CHARS_MAX, TENANT_CHARS_MAX};
 /// The accepted formats of a timestamp string.
 const TIME_PATTERN: &str = "^([0-9]{4}-[0-9]{2}-[0-9]{2}[Tt ][0-9]{2}:[0-9]{2}\
                             (:[0-9]{2}([.,][0-9]+)?)? ?([Zz]|UTC|[+-][0-9]{2}(:?[0-9]{2})?)\
+                            (\\[[A-Za-z0-9/_+:=!.-]+\\])*\
                             |[0-9]{9,}(\\.[0-9]+)?)$";
 
 /// The beginning of 1980, in Unix seconds.
@@ -144,7 +145,8 @@ fn time(kind: impl Into<SchemaType>) -> ObjectBuilder {
         .schema_type(kind)
         .pattern(Some(TIME_PATTERN))
         .description(Some(
-            "RFC 3339, also with a space for the `T` and an offset like `+02`; or a Unix time. It \
-             must be from 1980 on, and at most a day ahead.",
+            "RFC 3339, also with a space for the `T`, an offset like `+02`, and after the offset \
+             a zone in brackets, which is ignored; or a Unix time. It must be from 1980 on, and at \
+             most a day ahead.",
         ))
 }

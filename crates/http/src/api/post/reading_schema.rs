@@ -71,7 +71,7 @@ impl PartialSchema for Reading {
             .item(of(&[Type::Integer]));
         let dimensions = format!(
             "Up to {DIMENSIONS_MAX} texts of up to {DIMENSION_BYTES_MAX} bytes. An empty one is \
-             absent."
+             absent. An empty array, as PHP writes an empty map, is taken for `{{}}`."
         );
         let whole =
             of_type(Type::Integer).schema_type(SchemaType::from_iter([Type::Integer, Type::Null]));

@@ -4,6 +4,7 @@
 //! The reading counts in each of its limits, so a mistyped name cannot disable a limit.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use jiff::tz::TimeZone;
 use serde::Deserialize;
@@ -27,6 +28,36 @@ use headcount_runtime::clock::now_ms;
 pub(super) const LIMITS_MAX: usize = 4;
 /// The end of a period without `to`.
 const OPEN_END: &str = "9999-01-01";
+
+/// The most unknown fields that an error lists.
+const LISTED_FIELDS_MAX: usize = 8;
+/// The most characters of a name that an error shows.
+const NAME_CHARS_MAX: usize = 40;
+/// The most characters of an error of serde, which may quote a whole value.
+const ERROR_CHARS_MAX: usize = 200;
+
+/// The fields of an object, for its errors.
+struct Expected {
+    what: &'static str,
+    required: &'static [&'static str],
+    optional: &'static [&'static str],
+    /// The field that is an array.
+    array: &'static str,
+}
+
+const SPEND: Expected = Expected {
+    what: "a spend",
+    required: &["tenant", "id", "time", "values", "limits"],
+    optional: &["dimensions"],
+    array: "limits",
+};
+
+const LIMIT: Expected = Expected {
+    what: "a limit",
+    required: &["meter", "max"],
+    optional: &["from", "to", "tz", "measure", "of", "where"],
+    array: "where",
+};
 
 /// The fields of a spend.
 #[derive(Deserialize)]
@@ -73,11 +104,68 @@ fn invalid(pointer: &str, detail: impl Into<String>) -> Problem {
 }
 
 /// Reads the fields of an object. Serde alone would also take them from an array, by position.
-fn object<'b, T: Deserialize<'b>>(what: &str, json: &'b str) -> Result<T, String> {
+fn object<'b, T: Deserialize<'b>>(expected: &Expected, json: &'b str) -> Result<T, String> {
+    let what = expected.what;
     if !json.starts_with('{') {
         return Err(format!("{what} must be one JSON object"));
     }
-    serde_json::from_str(json).map_err(|error| format!("in {what}: {error}"))
+    serde_json::from_str(json).map_err(|error| {
+        let why = expected.mismatch(json);
+        let why = why.unwrap_or_else(|| shortened(&error.to_string(), ERROR_CHARS_MAX));
+        format!("in {what}: {why}")
+    })
+}
+
+impl Expected {
+    /// Says how the fields of the object `json` differ from these fields, if they do.
+    fn mismatch(&self, json: &str) -> Option<String> {
+        let found: BTreeMap<String, &RawValue> = serde_json::from_str(json).ok()?;
+        let known = || self.required.iter().chain(self.optional);
+        let is_unknown = |name: &&String| !known().any(|known| known == name);
+        let unknown = Vec::from_iter(found.keys().filter(is_unknown));
+        let mut text = if unknown.is_empty() {
+            let Some(name) = self
+                .required
+                .iter()
+                .find(|name| !found.contains_key(**name))
+            else {
+                let is_array = found.get(self.array)?.get().starts_with('[');
+                return (!is_array).then(|| format!("{} must be an array", self.array));
+            };
+            format!("{name} is missing")
+        } else {
+            let listed = unknown.iter().take(LISTED_FIELDS_MAX);
+            let listed = listed.map(|name| format!("{:?}", shortened(name, NAME_CHARS_MAX)));
+            let noun = if unknown.len() == 1 {
+                "field"
+            } else {
+                "fields"
+            };
+            let more = if unknown.len() > LISTED_FIELDS_MAX {
+                " and more"
+            } else {
+                ""
+            };
+            format!("unknown {noun} {}{more}", Vec::from_iter(listed).join(", "))
+        };
+        let (required, optional) = (self.required.join(", "), self.optional.join(", "));
+        text = format!("{text}; expected one object with {required}, and optionally {optional}");
+        let is_other_case = |name: &&String| known().any(|known| known.eq_ignore_ascii_case(name));
+        let is_nested = |name: &&String| found[*name].get().starts_with(['[', '{']);
+        if unknown.iter().any(is_other_case) {
+            text += ". Write the names in lower case";
+        } else if unknown.iter().any(is_nested) && !found.contains_key(self.required[0]) {
+            text += ". Send each by itself, without an object or an array around it";
+        }
+        Some(text)
+    }
+}
+
+fn shortened(text: &str, chars_max: usize) -> String {
+    match text.char_indices().nth(chars_max) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text.to_owned(),
+    }
 }
 
 /// The content of a string, or else the JSON text, so that a number keeps all its digits.
@@ -133,7 +221,7 @@ fn scope_of(limit: LimitFields<'_>) -> Result<Scope, Problem> {
 }
 
 fn limit_of(raw: &RawValue, reading: VersionParts<'_>) -> Result<Limit, String> {
-    let fields: LimitFields<'_> = object("a limit", raw.get())?;
+    let fields: LimitFields<'_> = object(&LIMIT, raw.get())?;
     let max = Decimal::sum(&text(fields.max)).map_err(|error| format!("max {error}"))?;
     let scope = scope_of(fields).map_err(|problem| problem.kind_and_detail().1)?;
     let checked = scope.check(reading);
@@ -144,7 +232,7 @@ fn limit_of(raw: &RawValue, reading: VersionParts<'_>) -> Result<Limit, String> 
 /// Splits a body into its fields.
 fn split(body: &[u8]) -> Result<Fields<'_>, Problem> {
     if let Ok(json) = str::from_utf8(body)
-        && let Ok(fields) = object("a spend", json)
+        && let Ok(fields) = object(&SPEND, json)
     {
         return Ok(fields);
     }
@@ -153,7 +241,7 @@ fn split(body: &[u8]) -> Result<Fields<'_>, Problem> {
         line: None,
         detail: format!("The body is not valid JSON: {error}"),
     })?;
-    object("a spend", raw.get()).map_err(|detail| invalid("", detail))
+    object(&SPEND, raw.get()).map_err(|detail| invalid("", detail))
 }
 
 fn fields_of(body: &[u8]) -> Result<Fields<'_>, Problem> {
