@@ -78,10 +78,36 @@ fn sums(url: &str, from: usize) -> String {
 
 /// Forwards to `node`. Calls `may_write` with the number of earlier writes before each write.
 fn relay(node: &Node, may_write: impl Fn(usize) -> bool + Send + 'static) -> Server {
-    let (address, writes) = (node.url().replace("http://", ""), AtomicUsize::new(0));
-    server(move |(line, body), _| {
+    let writes = AtomicUsize::new(0);
+    relay_if(node, move |line| {
         let is_write = line.starts_with("POST") && !line.contains("dry_run");
-        if is_write && !may_write(writes.fetch_add(1, Ordering::Relaxed)) {
+        !is_write || may_write(writes.fetch_add(1, Ordering::Relaxed))
+    })
+}
+
+/// Answers 503 to one request, the first after `skipped` that begin with `route`, and calls
+/// `meanwhile` with the node's URL.
+fn outage(
+    node: &Node,
+    (route, skipped): (&'static str, usize),
+    meanwhile: impl Fn(&str) + Send + 'static,
+) -> Server {
+    let (url, seen) = (node.url().to_owned(), AtomicUsize::new(0));
+    relay_if(node, move |line| {
+        let is_route = line.starts_with(route) && !line.contains("dry_run");
+        let fails = is_route && seen.fetch_add(1, Ordering::Relaxed) == skipped;
+        if fails {
+            meanwhile(&url);
+        }
+        !fails
+    })
+}
+
+/// Forwards the requests whose first line passes, and answers 503 to the others.
+fn relay_if(node: &Node, passes: impl Fn(&str) -> bool + Send + 'static) -> Server {
+    let address = node.url().replace("http://", "");
+    server(move |(line, body), _| {
+        if !passes(line) {
             return answer("503 X", "", "");
         }
         let request = format!(
@@ -257,6 +283,58 @@ fn a_reading_that_arrives_during_the_carry_is_carried() {
     });
     output(&busy.url, &expire(2, "--carry credits"));
     assert_eq!(sums(node.url(), 2), "hooli -79, initech 5");
+}
+
+#[test]
+fn a_carry_that_waits_out_an_outage_does_not_undo_a_later_carry() {
+    for (flag, request) in [
+        ("--partitions=1", ("GET /readings/by-id", 0)),
+        ("--partitions=1", ("POST /readings", 0)),
+        (DIVIDED, ("POST /readings", 2)),
+    ] {
+        // For a sum of 0 the later run may post nothing that could outrank the stale halves.
+        for (late, expected) in [(-50, "hooli -120, initech 5"), (70, "initech 5")] {
+            let node = fill(Node::start(&[flag]));
+            let waiting = outage(&node, request, move |url| {
+                load(url, [row("hooli", "ann", 1, late)]);
+                output(url, &expire(2, "--carry credits"));
+            });
+            failure(&waiting.url, &expire(2, "--carry credits"), "has moved");
+            assert_eq!(sums(node.url(), 2).replace("hooli 0, ", ""), expected);
+        }
+    }
+}
+
+#[test]
+fn a_carry_stops_at_a_half_that_its_plan_never_saw() {
+    let node = fill(Node::start(&[]));
+    let waiting = outage(&node, ("GET /readings/by-id", 0), |url| {
+        let half = json!({
+            "tenant": "hooli", "id": format!("carry-in-{}", day(2)), "time": day(2),
+            "values": {"credits": 1}, "dimensions": {"carry": format!("in-{}", day(2))},
+        });
+        load(url, [half]);
+    });
+    failure(&waiting.url, &expire(2, "--carry credits"), "has changed");
+    assert_eq!(sums(node.url(), 2), "hooli 1, initech 0");
+}
+
+#[test]
+fn a_purchase_that_arrives_while_the_expiry_waits_is_not_lost() {
+    let buy = |url: &str| load(url, [row("hooli", "ann", 1, -50)]);
+    let node = fill(Node::start(&[]));
+    let waiting = outage(&node, ("POST /expire", 0), buy);
+    output(&waiting.url, &expire(2, "--carry credits"));
+    assert_eq!(sums(node.url(), 2), "hooli -120, initech 5");
+
+    // The third read of the meter follows the read of the expiring sums.
+    for request in [("POST /expire", 0), ("GET /meters/credits", 2)] {
+        let node = Node::start(&[]);
+        load(node.url(), [row("hooli", "ann", 1, 5)]);
+        let waiting = outage(&node, request, buy);
+        failure(&waiting.url, &expire(2, ""), "negative sums");
+        assert_eq!(sums(node.url(), 1), "hooli -45");
+    }
 }
 
 #[test]

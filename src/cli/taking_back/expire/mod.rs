@@ -1,7 +1,8 @@
 //! `headcount expire`: carries balances, raises the horizon, and purges the earlier readings.
 //!
 //! Invariant: the horizon that is posted is the horizon that was shown. Without `--force`, it rises
-//! only after exact reads of all meters have raised no objection.
+//! only after exact reads of all meters have raised no objection. Those reads and the carry are
+//! repeated after an outage, during which late readings may have arrived.
 
 mod carry;
 mod names;
@@ -10,6 +11,7 @@ mod plan;
 mod survey;
 
 use std::io::IsTerminal;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use clap::Args;
 use headcount_calendar::{Numbers, TimeError, parse_instant_ms, zone};
@@ -24,10 +26,14 @@ use self::plan::Plan;
 use self::survey::survey;
 use super::purge::{Purge, PurgeError, purge_all};
 use crate::cli::admin::operator::confirm;
-use crate::cli::client::retry::{RetryArgs, remedy, retried, warn};
+use crate::cli::client::retry::{Retry, RetryArgs, remedy, retried, warn};
 use crate::cli::output::print::{print, print_aside, print_error, print_json};
 use crate::cli::output::progress::Progress;
 use crate::cli::{KeyArgs, UrlArgs};
+
+/// How often in a row a plan is read again because one of its requests had to be retried. The limit
+/// lets an expiry finish on a service that fails a share of all requests.
+const REREADS_MAX: usize = 2;
 
 /// The arguments of `headcount expire`.
 #[derive(Debug, Args)]
@@ -95,11 +101,23 @@ pub enum ExpireError {
     )]
     NotExact,
     /// Only `--force` overrides these objections.
-    #[error("nothing was expired: {}. To expire anyway, pass --force", .0.join("; and "))]
+    #[error(
+        "nothing was expired: {}. To expire anyway, which cannot be undone, pass --force",
+        .0.join("; and ")
+    )]
     NeedsForce(Vec<String>),
     /// The balances can't be carried, even with `--force`.
     #[error("nothing was expired: {0}")]
     Carry(String),
+    /// The horizon is no longer the one that the plan was made for.
+    #[error(
+        "this run expired nothing: the horizon has moved to {0} meanwhile; if another program is \
+         expiring, let it finish, then run the command again"
+    )]
+    Overtaken(String),
+    /// The new horizon was not acknowledged, and must not be posted again.
+    #[error("{0}\nAn earlier attempt to expire is unacknowledged, and may still take effect")]
+    NotRepeated(Box<Self>),
     /// The carry failed, perhaps between the halves of a pair.
     #[error("{0}\nSome balances may be too low until `headcount expire --carry` succeeds")]
     CarryInterrupted(Box<Self>),
@@ -118,18 +136,12 @@ pub enum ExpireError {
 /// The readings have not expired, or are not purged everywhere.
 pub async fn expire(args: &ExpireArgs) -> Result<bool, ExpireError> {
     let client = &PublicClient::new(&args.node.url)?.with_key(&args.key.key)?;
-    let plan = read_plan(client, args).await?;
-    if let (Err(why), [_, ..]) = (&plan.meters, &args.carry[..]) {
-        return Err(ExpireError::Carry(format!(
-            "--carry can't read the balances, because {why}"
-        )));
-    }
-    let mut objections = plan.objections();
+    let retries = &AtomicUsize::new(0);
+    let plan = read_plan(client, args, new_horizon(client, args).await?, retries).await?;
     if args.json {
         return Ok(print_json(&plan.json()));
-    } else if args.force {
-        objections.clear();
     }
+    let objections = objections(&plan, args);
     if args.dry_run {
         let needs = objections
             .iter()
@@ -147,13 +159,7 @@ pub async fn expire(args: &ExpireArgs) -> Result<bool, ExpireError> {
         }
         return Ok(false);
     }
-    let carried = carry(&service(client, args, &plan), &plan.carried()).await;
-    carried.map_err(|error| ExpireError::CarryInterrupted(Box::new(error)))?;
-    // Posted even if it does not rise: an interrupted expiry may have missed some partitions.
-    let shown = plan.horizon.to_string();
-    let raise = async || client.expire(&shown, None).await;
-    let raised = retried(args.retry, print_error, raise).await;
-    let horizon = raised.map_err(ExpireError::Unacknowledged)?;
+    let horizon = carry_and_raise(client, args, plan, retries).await?;
     // A closed pipe must not prevent the purge.
     let _ = print(&format!("Readings before {horizon} have expired.\n"));
     purge_all(
@@ -170,7 +176,83 @@ pub async fn expire(args: &ExpireArgs) -> Result<bool, ExpireError> {
     ))
 }
 
-async fn read_plan(client: &PublicClient, args: &ExpireArgs) -> Result<Plan, ExpireError> {
+fn objections(plan: &Plan, args: &ExpireArgs) -> Vec<String> {
+    if args.force {
+        Vec::new()
+    } else {
+        plan.objections()
+    }
+}
+
+/// Carries out a confirmed plan. Returns the resulting horizon.
+async fn carry_and_raise(
+    client: &PublicClient,
+    args: &ExpireArgs,
+    mut plan: Plan,
+    retries: &AtomicUsize,
+) -> Result<String, ExpireError> {
+    prepare(client, args, &mut plan, retries).await?;
+    let mut retry = Retry::new(args.retry);
+    loop {
+        // Posted even if it does not rise: an interrupted expiry may have missed some partitions.
+        let error = match client.expire(&plan.horizon.to_string(), None).await {
+            Ok(horizon) => return Ok(horizon),
+            Err(error) => error,
+        };
+        let waited = retry.after(error, print_error).await;
+        waited.map_err(ExpireError::Unacknowledged)?;
+        let prepared = async {
+            reread(client, args, &mut plan, retries).await?;
+            prepare(client, args, &mut plan, retries).await
+        };
+        prepared.await.map_err(|error| match error {
+            ExpireError::Client(error) => ExpireError::Unacknowledged(error),
+            error => ExpireError::NotRepeated(Box::new(error)),
+        })?;
+    }
+}
+
+/// Carries the balances, and starts over if a request has waited since the plan was read.
+async fn prepare(
+    client: &PublicClient,
+    args: &ExpireArgs,
+    plan: &mut Plan,
+    retries: &AtomicUsize,
+) -> Result<(), ExpireError> {
+    let mut rereads = 0..REREADS_MAX;
+    loop {
+        let carried = carry(&service(client, args, plan, retries), &plan.carried()).await;
+        carried.map_err(|error| ExpireError::CarryInterrupted(Box::new(error)))?;
+        if retries.load(Ordering::Relaxed) == 0 || rereads.next().is_none() {
+            return Ok(());
+        }
+        reread(client, args, plan, retries).await?;
+    }
+}
+
+/// Replaces the plan by a current one for the same horizon, unless that one meets objections.
+async fn reread(
+    client: &PublicClient,
+    args: &ExpireArgs,
+    plan: &mut Plan,
+    retries: &AtomicUsize,
+) -> Result<(), ExpireError> {
+    retries.store(0, Ordering::Relaxed);
+    let depends_on_amounts = plan.rises() && !(args.force && args.carry.is_empty());
+    if !depends_on_amounts {
+        return Ok(());
+    }
+    *plan = read_plan(client, args, plan.horizon, retries).await?;
+    let objections = objections(plan, args);
+    if objections.is_empty() {
+        return Ok(());
+    }
+    print_aside(&plan.text());
+    Err(ExpireError::NeedsForce(objections))
+}
+
+/// The horizon that the expiry would result in.
+async fn new_horizon(client: &PublicClient, args: &ExpireArgs) -> Result<Timestamp, ExpireError> {
     // The service judges the date, but its message can't name the flag.
     if parse_instant_ms(&args.before, Numbers::Plain, args.tz.as_ref()) == Err(TimeError::NoOffset)
     {
@@ -179,8 +261,35 @@ async fn read_plan(client: &PublicClient, args: &ExpireArgs) -> Result<Plan, Exp
     let tell = |text: &str| warn(text, args.json);
     let tz = args.tz.as_ref().and_then(TimeZone::iana_name);
     let preview = async || client.preview_expiry(&args.before, tz).await;
+    Ok(instant(
+        &retried(args.retry.at_first(), tell, preview).await?,
+    )?)
+}
+
+async fn read_plan(
+    client: &PublicClient,
+    args: &ExpireArgs,
+    horizon: Timestamp,
+    retries: &AtomicUsize,
+) -> Result<Plan, ExpireError> {
+    let plan = read_amounts(client, args, horizon, retries).await?;
+    if let (Err(why), [_, ..]) = (&plan.meters, &args.carry[..]) {
+        return Err(ExpireError::Carry(format!(
+            "--carry can't read the balances, because {why}"
+        )));
+    }
+    Ok(plan)
+}
+
+async fn read_amounts(
+    client: &PublicClient,
+    args: &ExpireArgs,
+    horizon: Timestamp,
+    retries: &AtomicUsize,
+) -> Result<Plan, ExpireError> {
+    let tell = |text: &str| warn(text, args.json);
     let mut plan = Plan {
-        horizon: instant(&retried(args.retry.at_first(), tell, preview).await?)?,
+        horizon,
         current: None,
         allows_most: args.allow_most,
         zone: args.tz.clone().unwrap_or(TimeZone::UTC),
@@ -194,7 +303,7 @@ async fn read_plan(client: &PublicClient, args: &ExpireArgs) -> Result<Plan, Exp
     };
     plan.current = current.as_deref().map(instant).transpose()?;
     plan.meters = if plan.rises() {
-        let mut survey = survey(&service(client, args, &plan)).await?;
+        let mut survey = survey(&service(client, args, &plan, retries)).await?;
         plan.unchecked = survey.as_mut().and_then(|survey| survey.unchecked.take());
         let meters = survey.map(|survey| survey.splits);
         meters.ok_or("the service has too many meters and dimensions to list")
@@ -204,13 +313,19 @@ async fn read_plan(client: &PublicClient, args: &ExpireArgs) -> Result<Plan, Exp
     Ok(plan)
 }
 
-fn service<'a>(client: &'a PublicClient, args: &'a ExpireArgs, plan: &Plan) -> Service<'a> {
+fn service<'a>(
+    client: &'a PublicClient,
+    args: &'a ExpireArgs,
+    plan: &Plan,
+    retries: &'a AtomicUsize,
+) -> Service<'a> {
     Service {
         client,
         args,
         progress: Progress::after_delay(args.json),
         start: plan.current.unwrap_or(Timestamp::UNIX_EPOCH),
         horizon: plan.horizon,
+        retries,
     }
 }
 

@@ -4,6 +4,7 @@
 //! service's time limit for totals does not apply.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use headcount_client::{
     ClientError, MeterPage, MeterRequest, MeterTenants, PublicClient, UsageRequest,
@@ -11,8 +12,8 @@ use headcount_client::{
 use headcount_model::Decimal;
 use jiff::Timestamp;
 
-use super::{ExpireArgs, ExpireError};
-use crate::cli::client::retry::warn;
+use super::{ExpireArgs, ExpireError, instant};
+use crate::cli::client::retry::{retried, warn};
 use crate::cli::output::progress::Progress;
 use crate::cli::usage::read_shrinking;
 
@@ -40,9 +41,33 @@ pub(super) struct Service<'a> {
     /// The earliest instant that has not expired yet.
     pub(super) start: Timestamp,
     pub(super) horizon: Timestamp,
+    /// How many of the command's requests had to be retried.
+    pub(super) retries: &'a AtomicUsize,
 }
 
 impl Service<'_> {
+    pub(super) fn tell_of_retry(&self, text: &str) {
+        self.retries.fetch_add(1, Ordering::Relaxed);
+        warn(text, self.args.json);
+    }
+
+    /// When this number rises, earlier answers may be as old as an outage is long.
+    pub(super) fn retries(&self) -> usize {
+        self.retries.load(Ordering::Relaxed)
+    }
+
+    /// Fails if the service's horizon is no longer `start`.
+    pub(super) async fn check_horizon(&self) -> Result<(), ExpireError> {
+        let read = async || self.client.horizon().await;
+        let now = retried(self.args.retry, |text| self.tell_of_retry(text), read).await?;
+        now.exact.then_some(()).ok_or(ExpireError::NotExact)?;
+        let now = now.expired_before.as_deref().map(instant).transpose()?;
+        match now.unwrap_or(Timestamp::UNIX_EPOCH) {
+            now if now == self.start => Ok(()),
+            now => Err(ExpireError::Overtaken(now.to_string())),
+        }
+    }
+
     /// The pages of all tenants.
     pub(super) fn pages(&self, request: MeterRequest) -> Pages<'_> {
         Pages {
@@ -108,8 +133,12 @@ impl Pages<'_> {
                 .meter_page(&self.tenants, &request, self.cursor.as_deref())
                 .await
         };
-        let tell = |text: &str| warn(text, args.json);
-        let mut page = read_shrinking(args.retry, true, &mut limit, tell, read).await?;
+        let tell = |text: &str| self.service.tell_of_retry(text);
+        let page = read_shrinking(args.retry, true, &mut limit, tell, read).await;
+        let mut page = page.map_err(|error| match error.expired_before() {
+            Some(horizon) => ExpireError::Overtaken(horizon.to_owned()),
+            None => error.into(),
+        })?;
         if !page.exact {
             return Err(ExpireError::NotExact);
         }

@@ -4,6 +4,7 @@
 //! succeeds only if a last read of all wallets finds nothing to change.
 
 mod cautions;
+mod expected;
 mod flag;
 mod pairs;
 mod post;

@@ -24,6 +24,12 @@ pub(super) enum Tag {
 }
 
 impl Tag {
+    /// The instant of the half's pair.
+    pub(super) fn at(self) -> Timestamp {
+        let (Self::Out(at) | Self::In(at)) = self;
+        at
+    }
+
     /// Returns `None` for any other use of the dimension.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let at = text.split_once('-')?.1.parse().ok()?;
@@ -54,6 +60,20 @@ impl Wallet {
     pub(super) fn dimensions(&self, names: &[String]) -> BTreeMap<String, String> {
         let all = names.iter().cloned().zip(self.values.iter().cloned());
         all.filter(|(_, value)| !value.is_empty()).collect()
+    }
+
+    /// The id of one of the wallet's halves.
+    pub(super) fn id_of(&self, tag: Tag, names: &[String]) -> String {
+        let dimensions = self.dimensions(names);
+        if dimensions.is_empty() {
+            return format!("carry-{tag}");
+        }
+        // Neither a name nor a value can contain U+0000.
+        let texts = dimensions
+            .iter()
+            .flat_map(|(name, value)| [&**name, &**value]);
+        let hash = ItemHash::of_id(&texts.collect::<Vec<_>>().join("\0"));
+        format!("carry-{tag}-{hash:?}")
     }
 
     /// The wallet that has only the first `kept` values.
@@ -120,30 +140,21 @@ pub(super) struct Change {
     pub wallet: Wallet,
     pub tag: Tag,
     pub amount: Decimal,
-    /// Whether the statement had this half.
-    pub replaces: bool,
+    /// The pair that the statement had.
+    pub stored: Pair,
 }
 
 impl Change {
     /// The reading, without its revision. `names` are the dimensions of the wallet's values.
     pub(super) fn reading(&self, meter: &str, names: &[String]) -> Reading {
-        let dimensions = self.wallet.dimensions(names);
-        let mut id = format!("carry-{}", self.tag);
-        if !dimensions.is_empty() {
-            // Neither a name nor a value can contain U+0000.
-            let texts = dimensions
-                .iter()
-                .flat_map(|(name, value)| [&**name, &**value]);
-            let hash = ItemHash::of_id(&texts.collect::<Vec<_>>().join("\0"));
-            id = format!("{id}-{hash:?}");
-        }
+        let id = self.wallet.id_of(self.tag, names);
         let ms = match self.tag {
             Tag::Out(at) => at.as_millisecond() - 1,
             Tag::In(at) => at.as_millisecond(),
         };
         let time = SystemTime::UNIX_EPOCH + Duration::from_millis(ms.unsigned_abs());
         let mut reading = Reading::new(&self.wallet.tenant, id).at(time);
-        reading.dimensions = dimensions;
+        reading.dimensions = self.wallet.dimensions(names);
         reading.dimension(CARRY, self.tag).value(meter, self.amount)
     }
 }
@@ -250,19 +261,19 @@ impl Planner {
 
     /// Plans the changes after which the pair at `at` carries `sum`.
     fn set(&mut self, wallet: &Wallet, at: Timestamp, stored: Pair, sum: Decimal) {
-        let mut push = |step, tag, amount, replaces| {
+        let mut push = |step, tag, amount| {
             let wallet = wallet.clone();
             self.changes.push(Change {
                 step,
                 wallet,
                 tag,
                 amount,
-                replaces,
+                stored,
             });
         };
         // An `in` without any `out` would become an opening balance if its readings were voided.
         if stored.out.is_none() && sum > Decimal::ZERO {
-            push(Step::RaiseOut, Tag::Out(at), Decimal::ZERO, false);
+            push(Step::RaiseOut, Tag::Out(at), Decimal::ZERO);
         }
         for (raise, tag, old, new) in [
             (Step::RaiseOut, Tag::Out(at), stored.out, -sum),
@@ -274,7 +285,7 @@ impl Planner {
                 } else {
                     Step::Lower
                 };
-                push(step, tag, new, old.is_some());
+                push(step, tag, new);
             }
         }
     }

@@ -12,7 +12,7 @@ use jiff::Timestamp;
 use super::super::ExpireError;
 use super::super::pages::{END_OF_TIME, Meter, Pages, Service, amount, request};
 use super::pairs::{CARRY, Statement, Tag, Wallet};
-use crate::cli::client::retry::{retried, warn};
+use crate::cli::client::retry::retried;
 
 /// The tags in one URL. With more, the service returns all groups.
 const FILTER_TAGS_MAX: usize = 64;
@@ -83,7 +83,7 @@ impl History {
             loop {
                 let read =
                     async || (client.readings_page(tenant, &request, cursor.as_deref())).await;
-                let page = retried(args.retry, |text| warn(text, args.json), read).await?;
+                let page = retried(args.retry, |text| service.tell_of_retry(text), read).await?;
                 page.exact.then_some(()).ok_or(ExpireError::NotExact)?;
                 let readings = page.readings()?.into_iter();
                 let names = readings.flat_map(|reading| reading.dimensions.into_keys());
@@ -187,7 +187,7 @@ impl<'a> Statements<'a> {
         history: &'a History,
     ) -> Self {
         // Include the halves that this run may post.
-        let instants = history.tags.iter().map(|&(Tag::Out(at) | Tag::In(at))| at);
+        let instants = history.tags.iter().map(|tag| tag.at());
         let instants = instants
             .filter(|at| *at > service.horizon)
             .chain([service.horizon]);

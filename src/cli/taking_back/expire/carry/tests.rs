@@ -10,7 +10,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::Carry;
-use super::pairs::{Change, Planner, Statement, Step, Tag, Wallet};
+use super::pairs::{Change, Pair, Planner, Statement, Step, Tag, Wallet};
 
 const USERS: [&str; 3] = ["", "ann", "bob"];
 
@@ -125,7 +125,7 @@ fn an_id_depends_only_on_the_dimensions_that_a_wallet_has() {
             wallet: wallet(&values),
             tag: Tag::In(instant(1_748_736_000_000)),
             amount: Decimal::ZERO,
-            replaces: false,
+            stored: Pair::default(),
         };
         change.reading("m", &names.map(str::to_owned)).id
     };
