@@ -21,7 +21,7 @@ use crate::body::message::{message, receive};
 use crate::body::{Bodies, BodyLimits};
 use crate::connection::auth::Guard;
 use crate::connection::caller::Caller;
-use crate::error::Problem;
+use crate::error::{Code, Problem};
 use crate::request::grant::Needed;
 use crate::route_table::RouteTable;
 use headcount_auth::ClusterSecret;
@@ -256,7 +256,11 @@ async fn back_up(
     };
     let request: BackupRequest = receive(&backups.bodies, &headers, body).await?;
     let source = requested_store(&stores.stores.read(), request.counter.as_ref())?;
-    let parts = caller.unless_gone(source.backup(request.has)).await??;
+    let begun = caller.unless_gone(source.backup_or_obstacle(request.has));
+    let parts = begun.await?.map_err(|(refused, obstacle)| match obstacle {
+        Some(obstacle) => Problem::from(refused).with_code(Code::Backup(obstacle)),
+        None => refused.into(),
+    })?;
     let parts = parts
         .map(|part| part.inspect_err(|error| tracing::warn!(%error, "sending a backup failed")));
     let headers = [(header::CONTENT_TYPE, "application/octet-stream")];

@@ -86,6 +86,9 @@ pub(crate) struct Problem {
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Code {
     PasswordSent,
+    /// Only on the internal route for backups.
+    #[serde(untagged)]
+    Backup(headcount_rpc::BackupObstacle),
 }
 
 /// Declares the kinds of problems, each as a constructor that takes the detail: the status, the end

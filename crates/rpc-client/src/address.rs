@@ -10,9 +10,8 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use reqwest::{RequestBuilder, Response, Url};
-use serde::Deserialize;
 
-use crate::failure::RequestFailure;
+use crate::failure::{Problem, Refusal, RequestFailure};
 use crate::pool::ConnectionPool;
 use crate::proof::{Answered, Authentication, Proof};
 use headcount_auth::{BODY_HEADER, ClusterSecret, Exchange, RequestHead, body_hash};
@@ -265,14 +264,6 @@ pub(crate) fn decode<A: Message>(body: &[u8]) -> Result<A, RequestFailure> {
     })
 }
 
-/// Problem details (RFC 9457), decoded from a response.
-#[derive(Deserialize)]
-struct Problem {
-    #[serde(rename = "type")]
-    kind: String,
-    detail: String,
-}
-
 async fn refusal(mut response: Response, has_secret: bool) -> RequestFailure {
     let status = response.status().as_u16();
     let body = match gather(&mut response, PROBLEM_BYTES_MAX).await {
@@ -285,15 +276,12 @@ async fn refusal(mut response: Response, has_secret: bool) -> RequestFailure {
         Some(problem) if problem.kind == STORE_PROBLEM => {
             RequestFailure::Answer(QueryError::Store(problem.detail))
         }
-        _ if status == UNAUTHORIZED => RequestFailure::unreachable(if has_secret {
+        _ if status == UNAUTHORIZED => RequestFailure::Untrusted(if has_secret {
             "it rejects this node's cluster secret"
         } else {
             "it requires the cluster's secret; name its file in cluster-secret-file"
         }),
-        Some(problem) => {
-            RequestFailure::unreachable(format!("HTTP status {status}: {}", problem.detail))
-        }
-        None => RequestFailure::unreachable(format!("HTTP status {status}")),
+        problem => RequestFailure::Refused(Box::new(Refusal { status, problem })),
     }
 }
 

@@ -11,14 +11,14 @@ use tokio::time::timeout;
 
 use crate::address::{Address, Sent};
 use crate::counter::parts;
-use crate::failure::{RequestFailure, refused};
+use crate::failure::{BackupFailure, RequestFailure, refused};
 use headcount_auth::ClusterSecret;
 use headcount_client::ClientError;
 use headcount_rpc::messages::{
     BACKUP_DONE_PATH, BACKUP_PATH, BACKUP_PLAN_PATH, BackupDone, BackupPlan, BackupRequest,
     Message, SECRET_FILE_NAME, SecretFile,
 };
-use headcount_rpc::{QueryError, SnapshotStream};
+use headcount_rpc::{BackupObstacle, QueryError, SnapshotStream};
 
 /// Timeout for a backup to begin: a barrier passes through the counter's queue, and the store
 /// writes a checkpoint.
@@ -37,7 +37,68 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for a plan, for which a coordinator asks all counters.
 pub(crate) const PLAN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Asks the node at `url` for its backup plan. `None` if the node's release has no plans.
+/// Asks one node for backups. Its errors say whether waiting can help.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct BackupClient<'a> {
+    pub(crate) url: &'a str,
+    pub(crate) secret: Option<&'a ClusterSecret>,
+}
+
+impl<'a> BackupClient<'a> {
+    /// A client of the node at `url`. `secret` defaults to the node's local operator secret.
+    #[must_use]
+    pub fn new(url: &'a str, secret: Option<&'a ClusterSecret>) -> Self {
+        Self { url, secret }
+    }
+
+    /// Asks for the node's backup plan. `None` if the node's release has no plans.
+    ///
+    /// # Errors
+    /// As for [`Self::backup`].
+    pub async fn plan(self) -> Result<Option<BackupPlan>, BackupFailure> {
+        // A coordinator has no local secret, and needs none.
+        let secret = self.secret().await;
+        let address = Address::of_operator(self.url, secret.as_ref().ok())?;
+        let failure = match address.ask(BACKUP_PLAN_PATH, Sent::Get, PLAN_TIMEOUT).await {
+            Ok(plan) => return Ok(Some(plan)),
+            Err(failure) if failure.is_not_found() => return Ok(None),
+            Err(failure) => BackupFailure::from(failure),
+        };
+        match secret {
+            Err(no_secret) if failure.obstacle != BackupObstacle::Outage => Err(no_secret),
+            _ => Err(failure),
+        }
+    }
+
+    /// Requests a backup, omitting the runs that `request` names.
+    ///
+    /// # Errors
+    /// If the URL is invalid, or the node refuses or does not answer.
+    pub async fn backup(self, request: &BackupRequest) -> Result<SnapshotStream, BackupFailure> {
+        let address = Address::of_operator(self.url, Some(&self.secret().await?))?;
+        let sent = Sent::Post(Bytes::from(request.encode()));
+        let mut waits = 0..BUSY_PAUSES_MAX;
+        let begun = loop {
+            match timeout(BEGIN_TIMEOUT, address.open(BACKUP_PATH, sent.clone())).await {
+                Ok(Err(RequestFailure::Answer(QueryError::Busy))) if waits.next().is_some() => {
+                    tokio::time::sleep(BUSY_PAUSE).await;
+                }
+                begun => break begun,
+            }
+        };
+        Ok(parts(begun.unwrap_or(Err(RequestFailure::TimedOut))?))
+    }
+
+    async fn secret(self) -> Result<ClusterSecret, BackupFailure> {
+        match self.secret {
+            Some(secret) => Ok(secret.clone()),
+            None => local_secret(self.url).await,
+        }
+    }
+}
+
+/// Does the same as [`BackupClient::plan`].
 ///
 /// # Errors
 /// As for [`request_backup`].
@@ -45,21 +106,11 @@ pub async fn request_backup_plan(
     url: &str,
     secret: Option<&ClusterSecret>,
 ) -> Result<Option<BackupPlan>, ClientError> {
-    let secret = match secret {
-        Some(secret) => Ok(secret.clone()),
-        // A coordinator has no such secret, and needs none.
-        None => local_secret(url).await,
-    };
-    let address = Address::of_operator(url, secret.as_ref().ok())?;
-    match address.ask(BACKUP_PLAN_PATH, Sent::Get, PLAN_TIMEOUT).await {
-        Ok(plan) => Ok(Some(plan)),
-        Err(failure) if failure.is_not_found() => Ok(None),
-        Err(failure) => Err(secret.err().unwrap_or_else(|| refused(failure))),
-    }
+    let plan = BackupClient::new(url, secret).plan().await;
+    plan.map_err(|failure| failure.error)
 }
 
-/// Requests a backup from the node at `url`, omitting the runs that `request` names. `secret`
-/// defaults to the node's local operator secret.
+/// Does the same as [`BackupClient::backup`].
 ///
 /// # Errors
 /// If the URL is invalid, or the node refuses or does not answer.
@@ -68,25 +119,8 @@ pub async fn request_backup(
     secret: Option<&ClusterSecret>,
     request: &BackupRequest,
 ) -> Result<SnapshotStream, ClientError> {
-    let secret = match secret {
-        Some(secret) => secret.clone(),
-        None => local_secret(url).await?,
-    };
-    let address = Address::of_operator(url, Some(&secret))?;
-    let sent = Sent::Post(Bytes::from(request.encode()));
-    let mut waits = 0..BUSY_PAUSES_MAX;
-    let begun = loop {
-        match timeout(BEGIN_TIMEOUT, address.open(BACKUP_PATH, sent.clone())).await {
-            Ok(Err(RequestFailure::Answer(QueryError::Busy))) if waits.next().is_some() => {
-                tokio::time::sleep(BUSY_PAUSE).await;
-            }
-            begun => break begun,
-        }
-    };
-    let response = begun
-        .unwrap_or(Err(RequestFailure::TimedOut))
-        .map_err(refused)?;
-    Ok(parts(response))
+    let parts = BackupClient::new(url, secret).backup(request).await;
+    parts.map_err(|failure| failure.error)
 }
 
 /// Tells the node at `url` that the backup which began at `taken_at_ms` is complete.
@@ -98,10 +132,8 @@ pub async fn report_backup(
     secret: Option<&ClusterSecret>,
     taken_at_ms: u64,
 ) -> Result<(), ClientError> {
-    let secret = match secret {
-        Some(secret) => secret.clone(),
-        None => local_secret(url).await?,
-    };
+    let secret = BackupClient::new(url, secret).secret().await;
+    let secret = secret.map_err(|failure| failure.error)?;
     let address = Address::of_operator(url, Some(&secret))?;
     let sent = Sent::Post(Bytes::from(BackupDone { taken_at_ms }.encode()));
     let answer = address.fetch(BACKUP_DONE_PATH, sent, REPORT_TIMEOUT).await;
@@ -109,15 +141,15 @@ pub async fn report_backup(
 }
 
 /// Reads the secret file that the node writes for local operators.
-async fn local_secret(url: &str) -> Result<ClusterSecret, ClientError> {
+async fn local_secret(url: &str) -> Result<ClusterSecret, BackupFailure> {
     let address = Address::of_operator(url, None)?;
     let file = address.ask(BACKUP_PATH, Sent::Get, SECRET_TIMEOUT).await;
-    let SecretFile { secret_file } = file.map_err(refused)?;
+    let SecretFile { secret_file } = file?;
     let unreadable = |why: String| {
-        ClientError::Coordinator(format!(
+        BackupFailure::from(ClientError::Coordinator(format!(
             "it has no cluster secret, so only a command on its machine that may read \
              {secret_file} gets a backup: {why}"
-        ))
+        )))
     };
     let path = Path::new(&secret_file);
     if path.file_name().is_none_or(|name| name != SECRET_FILE_NAME) {

@@ -13,7 +13,8 @@ use tokio::net::lookup_host;
 use tokio::time::timeout;
 
 use crate::address::{Address, Sent};
-use crate::backup::{PLAN_TIMEOUT, request_backup_plan};
+use crate::backup::{BackupClient, PLAN_TIMEOUT};
+use crate::failure::BackupFailure;
 use crate::pool::ConnectionPool;
 use headcount_auth::ClusterSecret;
 use headcount_client::{ClientError, NodeUrl};
@@ -28,15 +29,33 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of addresses that are asked.
 const ADDRESSES_MAX: usize = 64;
 
-type Answer = Result<Option<BackupPlan>, ClientError>;
+type Answer = Result<Option<BackupPlan>, BackupFailure>;
 
-/// Like [`request_backup_plan`], but asks every address of the host name if the first node fails,
-/// stays silent or lacks a partition. Returns the plan that covers the most partitions.
+impl BackupClient<'_> {
+    /// Like [`Self::plan`], but asks every address of the host name if the first node fails, stays
+    /// silent or lacks a partition. Returns the plan that covers the most partitions.
+    ///
+    /// # Errors
+    /// No address has a plan. The error is the first address's.
+    pub async fn find_plan(self) -> Answer {
+        best_plan(self.url, self.secret).await
+    }
+}
+
+/// Does the same as [`BackupClient::find_plan`].
 ///
 /// # Errors
 /// No address has a plan. The error is the first address's.
-pub async fn find_backup_plan(url: &str, secret: Option<&ClusterSecret>) -> Answer {
-    let first = request_backup_plan(url, secret).shared();
+pub async fn find_backup_plan(
+    url: &str,
+    secret: Option<&ClusterSecret>,
+) -> Result<Option<BackupPlan>, ClientError> {
+    let plan = best_plan(url, secret).await;
+    plan.map_err(|failure| failure.error)
+}
+
+async fn best_plan(url: &str, secret: Option<&ClusterSecret>) -> Answer {
+    let first = BackupClient::new(url, secret).plan().shared();
     if let Ok(answer) = timeout(HEDGE_DELAY, first.clone()).await
         && is_final(&answer)
     {
@@ -71,8 +90,8 @@ fn is_final(answer: &Answer) -> bool {
         Ok(Some(plan)) => {
             has_own_stores(plan) || covered_partitions(plan) == usize::from(plan.partitions)
         }
-        Ok(None) | Err(ClientError::PasswordWithSecret) => true,
-        Err(_) => false,
+        Ok(None) => true,
+        Err(failure) => matches!(failure.error, ClientError::PasswordWithSecret),
     }
 }
 

@@ -1,17 +1,91 @@
 //! Why a request to another node failed, and how callers see the failure.
 //!
-//! Invariant: a timeout stays distinct from other failures until it leaves this crate.
+//! Invariant: a timeout stays distinct from other failures until it leaves this crate. Statuses,
+//! types and codes decide what a failure means; text decides only where an older node sends no code.
 
 use headcount_client::ClientError;
-use headcount_rpc::QueryError;
+use headcount_rpc::{BackupObstacle, QueryError};
+
+const DISK_FULL_PROBLEM: &str = "urn:headcount:problem:disk-full";
+const MISDIRECTED_PROBLEM: &str = "urn:headcount:problem:misdirected";
+const NOT_READY_PROBLEM: &str = "urn:headcount:problem:not-ready";
+
+/// Begins the detail of every refused backup.
+const NO_BACKUP: &str = "No backup was made";
+/// What releases up to 0.9, which send no code, say in the refusal of a backup.
+const OLDER_REFUSALS: [(&str, BackupObstacle); 5] = [
+    ("takes nothing from its queue", BackupObstacle::Lasting),
+    ("may lack items", BackupObstacle::Unready),
+    ("no barrier passed", BackupObstacle::Outage),
+    ("comparison with another counter", BackupObstacle::Outage),
+    ("lacks batches that others have", BackupObstacle::Outage),
+];
 
 /// Why a request failed.
 #[derive(Debug, Clone)]
 pub(crate) enum RequestFailure {
     /// The time is up. A longer wait might have helped.
     TimedOut,
+    /// The response has an error status, which no [`QueryError`] stands for.
+    Refused(Box<Refusal>),
+    /// The two sides do not share a cluster secret.
+    Untrusted(&'static str),
     /// Any other failure.
     Answer(QueryError),
+}
+
+/// A response with an error status.
+#[derive(Debug, Clone)]
+pub(crate) struct Refusal {
+    pub status: u16,
+    /// A proxy sends none.
+    pub problem: Option<Problem>,
+}
+
+/// Problem details (RFC 9457), decoded from a response.
+#[derive(Debug, Clone, serde::Deserialize)]
+pub(crate) struct Problem {
+    #[serde(rename = "type")]
+    pub kind: String,
+    pub detail: String,
+    /// Other servers have numbers here, and later releases other names.
+    #[serde(default)]
+    code: serde_json::Value,
+}
+
+impl Refusal {
+    fn obstacle(&self) -> BackupObstacle {
+        let by_status = match self.status {
+            408 | 429 => BackupObstacle::Outage,
+            400..500 => BackupObstacle::Lasting,
+            _ => BackupObstacle::Outage,
+        };
+        let Some(problem) = &self.problem else {
+            return by_status;
+        };
+        match (problem.kind.as_str(), &problem.code) {
+            (DISK_FULL_PROBLEM, _) => BackupObstacle::Lasting,
+            // The store has moved since the plan, or its counter has not opened it yet.
+            (MISDIRECTED_PROBLEM, _) => BackupObstacle::Unready,
+            (NOT_READY_PROBLEM, serde_json::Value::Null) => {
+                older_obstacle(&problem.detail).unwrap_or(by_status)
+            }
+            (NOT_READY_PROBLEM, code) => {
+                serde_json::from_value(code.clone()).unwrap_or(BackupObstacle::Unready)
+            }
+            _ => by_status,
+        }
+    }
+}
+
+/// The obstacle that a text names, if the text has the refusal of a backup.
+fn older_obstacle(text: &str) -> Option<BackupObstacle> {
+    let (_, why) = text.split_once(NO_BACKUP)?;
+    // A refusal may quote another error, so its first phrase decides.
+    let found = OLDER_REFUSALS.iter();
+    let found = found.filter_map(|(phrase, obstacle)| Some((why.find(phrase)?, *obstacle)));
+    let first = found.min_by_key(|(at, _)| *at);
+    Some(first.map_or(BackupObstacle::Unready, |(_, obstacle)| obstacle))
 }
 
 impl RequestFailure {
@@ -30,8 +104,7 @@ impl RequestFailure {
 
     /// Whether the node does not have the path.
     pub(crate) fn is_not_found(&self) -> bool {
-        matches!(self, Self::Answer(QueryError::Unreachable(why))
-            if why.starts_with("HTTP status 404"))
+        matches!(self, Self::Refused(refusal) if refusal.status == 404)
     }
 
     /// The failure of a response that does not answer the request.
@@ -44,19 +117,61 @@ impl From<RequestFailure> for QueryError {
     fn from(failure: RequestFailure) -> Self {
         match failure {
             RequestFailure::TimedOut => Self::Unreachable("no response in time".into()),
+            RequestFailure::Refused(refusal) => Self::Unreachable(match refusal.problem {
+                Some(problem) => format!("HTTP status {}: {}", refusal.status, problem.detail),
+                None => format!("HTTP status {}", refusal.status),
+            }),
+            RequestFailure::Untrusted(why) => Self::Unreachable(why.into()),
             RequestFailure::Answer(error) => error,
         }
     }
 }
 
+/// Why a request for a backup, or for its plan, failed.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct BackupFailure {
+    /// What to show to the operator.
+    pub error: ClientError,
+    /// Whether waiting can help.
+    pub obstacle: BackupObstacle,
+}
+
+/// An error that arises before a request is sent, such as an invalid URL.
+impl From<ClientError> for BackupFailure {
+    fn from(error: ClientError) -> Self {
+        let obstacle = BackupObstacle::Lasting;
+        Self { error, obstacle }
+    }
+}
+
+impl From<RequestFailure> for BackupFailure {
+    fn from(failure: RequestFailure) -> Self {
+        let obstacle = match &failure {
+            RequestFailure::TimedOut
+            | RequestFailure::Answer(QueryError::Busy | QueryError::Unreachable(_)) => {
+                BackupObstacle::Outage
+            }
+            RequestFailure::Refused(refusal) => refusal.obstacle(),
+            RequestFailure::Untrusted(_) | RequestFailure::Answer(_) => BackupObstacle::Lasting,
+        };
+        let error = refused(failure);
+        Self { error, obstacle }
+    }
+}
+
 /// Whether an operator's request failed because the node is down or overloaded.
+///
+/// A [`ClientError`] has only the failure's text, so this is a guess. [`BackupFailure`] has the
+/// cause.
 #[must_use]
 pub fn is_outage(error: &ClientError) -> bool {
     match error {
         ClientError::Coordinator(why) => {
-            // A store that lacks items, or has a full disk, refuses a backup with 503.
-            let is_refused = why.starts_with("HTTP status 4") || why.contains("No backup was made");
-            let is_lasting = is_refused || why.contains("secret");
+            if let Some(obstacle) = older_obstacle(why) {
+                return obstacle == BackupObstacle::Outage;
+            }
+            let is_lasting = why.starts_with("HTTP status 4") || why.contains("secret");
             !is_lasting || why.starts_with("HTTP status 408") || why.starts_with("HTTP status 429")
         }
         ClientError::NoAnswer(why) => *why == QueryError::Busy.to_string(),
@@ -69,5 +184,53 @@ pub(crate) fn refused(failure: RequestFailure) -> ClientError {
     match QueryError::from(failure) {
         QueryError::Unreachable(detail) => ClientError::Coordinator(detail),
         other => ClientError::NoAnswer(other.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use BackupObstacle::{Lasting, Outage, Unready};
+
+    fn failure(status: u16, kind: &str, code: &Value, detail: &str) -> BackupFailure {
+        let kind = format!("urn:headcount:problem:{kind}");
+        let problem = json!({"type": kind, "code": code, "detail": detail});
+        let problem = serde_json::from_value(problem).ok();
+        RequestFailure::Refused(Box::new(Refusal { status, problem })).into()
+    }
+
+    #[test]
+    fn the_type_and_the_code_decide_whatever_the_text_says() {
+        for (status, kind, code, obstacle) in [
+            (503, "not-ready", json!("outage"), Outage),
+            (503, "not-ready", json!("lasting"), Lasting),
+            (503, "not-ready", json!("of-a-later-release"), Unready),
+            (503, "counter-stopped", Value::Null, Outage),
+            (503, "disk-full", Value::Null, Lasting),
+            (421, "misdirected", Value::Null, Unready),
+            (421, "foreign-host", Value::Null, Lasting),
+            (429, "of-a-proxy", json!(7), Outage),
+        ] {
+            for text in ["", "secret", "No backup was made: no barrier passed"] {
+                assert_eq!(failure(status, kind, &code, text).obstacle, obstacle);
+            }
+        }
+    }
+
+    #[test]
+    fn the_text_decides_for_a_node_that_sends_no_code() {
+        for (why, obstacle) in [
+            ("no barrier passed through the log in time", Outage),
+            ("the counter secret lacks batches that others have", Outage),
+            ("the counter c may lack items: no barrier passed", Unready),
+            ("the counter c takes nothing from its queue", Lasting),
+        ] {
+            let detail = format!("No backup was made: {why}.");
+            let failure = failure(503, "not-ready", &Value::Null, &detail);
+            assert_eq!(failure.obstacle, obstacle, "{why}");
+            assert_eq!(is_outage(&failure.error), obstacle == Outage, "{why}");
+        }
     }
 }

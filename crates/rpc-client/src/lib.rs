@@ -26,10 +26,10 @@ mod scripted_server;
 mod spend;
 mod stragglers;
 
-pub use backup::{report_backup, request_backup, request_backup_plan};
+pub use backup::{BackupClient, report_backup, request_backup, request_backup_plan};
 pub use backup_plan::find_backup_plan;
 pub use counter::RemoteCounter;
-pub use failure::is_outage;
+pub use failure::{BackupFailure, is_outage};
 pub use loss::LossClient;
 pub use node::NodeClient;
 pub use proof::Authentication;

@@ -100,7 +100,7 @@ impl Answered {
         if given.is_some_and(is_signed) {
             Ok(())
         } else {
-            Err(RequestFailure::unreachable(
+            Err(RequestFailure::Untrusted(
                 "the response is not signed with the cluster's secret: another program has taken \
                  over the node's address, or the node has no secret",
             ))

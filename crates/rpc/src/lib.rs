@@ -163,6 +163,28 @@ pub trait BackupSource: Send + Sync + 'static {
     /// Returns a backup that has everything that was acknowledged before, in the format of
     /// `headcount-store`. `has` identifies the runs that need not be sent.
     fn backup(&self, has: Vec<String>) -> BoxFuture<'_, Result<SnapshotStream, BackupRefused>>;
+
+    /// Does the same as [`Self::backup`], and tells the causes of [`BackupRefused::NotComplete`]
+    /// apart.
+    fn backup_or_obstacle(
+        &self,
+        has: Vec<String>,
+    ) -> BoxFuture<'_, Result<SnapshotStream, (BackupRefused, Option<BackupObstacle>)>> {
+        Box::pin(async { self.backup(has).await.map_err(|refused| (refused, None)) })
+    }
+}
+
+/// Whether waiting can make a backup possible. Sent as the `code` of a refusal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum BackupObstacle {
+    /// The node, the broker or another counter is down or behind.
+    Outage,
+    /// The store is not ready. That passes after an outage, but lasts after a loss.
+    Unready,
+    /// An operator must act.
+    Lasting,
 }
 
 /// Why a backup did not begin.

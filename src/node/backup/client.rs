@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -24,14 +24,11 @@ use crate::node::data_dir::stored_scheme;
 use crate::node::data_dir::stores::refuse_file;
 use crate::node::system::raise_files_limit;
 use headcount_auth::ClusterSecret;
-use headcount_client::ClientError;
 use headcount_cluster::partitions::place;
 use headcount_model::{CounterName, Division, Origin, Partition, Partitioning};
 use headcount_rpc::messages::{BackupPlan, BackupRequest, PlannedStore};
-use headcount_rpc::{QueryError, SnapshotStream};
-use headcount_rpc_client::{
-    find_backup_plan, is_outage, report_backup, request_backup, request_backup_plan,
-};
+use headcount_rpc::{BackupObstacle, QueryError, SnapshotStream};
+use headcount_rpc_client::{BackupClient, BackupFailure, report_backup};
 use headcount_store::disk::{
     BackupCheck, BackupDir, BackupError, BackupLabel, BackupSummary, DiskOptions,
 };
@@ -52,8 +49,8 @@ async fn receive(
     secret: Option<&ClusterSecret>,
     request: &BackupRequest,
     bytes_per_s: usize,
-) -> Result<SnapshotStream, ClientError> {
-    let parts = request_backup(url, secret, request).await?;
+) -> Result<SnapshotStream, BackupFailure> {
+    let parts = BackupClient::new(url, secret).backup(request).await?;
     let (begun, mut bytes) = (Instant::now(), 0);
     let paced = parts.then(move |part| {
         bytes += part.as_ref().map_or(0, |part| part.len());
@@ -78,8 +75,9 @@ struct Run<'a> {
     /// Lists no partitions if the node runs an earlier release.
     plan: BackupPlan,
     division: Option<Division>,
-    /// Whether an earlier attempt was interrupted. The service may then still be recovering.
-    is_retry: bool,
+    /// Whether this attempt has begun a transfer, or follows an interrupted one. A store that is
+    /// not ready is then most likely recovering from an outage.
+    has_begun: AtomicBool,
     /// The worst cause for which a partition has failed.
     cause: Mutex<Cause>,
 }
@@ -95,21 +93,45 @@ pub(crate) enum Cause {
 }
 
 impl Cause {
-    fn of(error: &CopyError) -> Self {
-        match error {
-            CopyError::Client(error) if is_outage(error) => Self::Outage,
-            CopyError::Interrupted(QueryError::Unreachable(_)) => Self::BrokenTransfer,
-            _ => Self::Lasting,
-        }
-    }
-
     /// The cause of a service without a complete replica, which is normal after an outage.
-    fn of_unready(is_retry: bool) -> Self {
-        if is_retry {
+    fn of_unready(has_begun: bool) -> Self {
+        if has_begun {
             Self::Outage
         } else {
             Self::Lasting
         }
+    }
+}
+
+/// Why an attempt at a backup, or at one store's, has failed.
+struct Stop {
+    error: CopyError,
+    cause: Cause,
+}
+
+impl Stop {
+    fn of_request(failure: BackupFailure, has_begun: bool) -> Self {
+        let cause = match failure.obstacle {
+            BackupObstacle::Outage => Cause::Outage,
+            BackupObstacle::Unready => Cause::of_unready(has_begun),
+            _ => Cause::Lasting,
+        };
+        let error = failure.error.into();
+        Self { error, cause }
+    }
+}
+
+impl<E> From<E> for Stop
+where
+    CopyError: From<E>,
+{
+    fn from(error: E) -> Self {
+        let error = CopyError::from(error);
+        let cause = match error {
+            CopyError::Interrupted(QueryError::Unreachable(_)) => Cause::BrokenTransfer,
+            _ => Cause::Lasting,
+        };
+        Self { error, cause }
     }
 }
 
@@ -143,20 +165,27 @@ impl<'a> Run<'a> {
         url: &'a str,
         secret: Option<&'a ClusterSecret>,
         bytes_per_s: usize,
-    ) -> Result<Self, CopyError> {
-        let mut plan = match find_backup_plan(url, secret).await? {
-            Some(plan) if plan.stores.is_empty() => return Err(unusable(url, NOT_READY)),
-            plan => plan.unwrap_or_default(),
+        is_retry: bool,
+    ) -> Result<Self, Stop> {
+        let unready = |why: String| Stop {
+            error: unusable(url, why),
+            cause: Cause::of_unready(is_retry),
+        };
+        let mut plan = match BackupClient::new(url, secret).find_plan().await {
+            Ok(Some(plan)) if plan.stores.is_empty() => return Err(unready(NOT_READY.to_owned())),
+            Ok(plan) => plan.unwrap_or_default(),
+            // A first attempt does not wait, so that a wrong URL fails quickly.
+            Err(failure) if is_retry => return Err(Stop::of_request(failure, true)),
+            Err(failure) => return Err(CopyError::Client(failure.error).into()),
         };
         let urls = BTreeSet::from_iter(plan.stores.iter().filter_map(|store| store.url.as_deref()));
-        let asked = join_all(urls.into_iter().map(|url| request_backup_plan(url, secret))).await;
+        let clients = urls.into_iter().map(|url| BackupClient::new(url, secret));
+        let asked = join_all(clients.map(BackupClient::plan)).await;
         if asked.iter().all(Result::is_err)
-            && let Some(Err(error)) = asked.first()
+            && let Some(Err(BackupFailure { error, .. })) = asked.first()
         {
-            return Err(unusable(
-                url,
-                format!("this command must reach its counters too: {error}"),
-            ));
+            let why = format!("this command must reach its counters too: {error}");
+            return Err(unready(why));
         }
         let all = asked.iter().flatten().flatten().chain([&plan]);
         let divisions = all.clone().filter_map(|plan| plan.division.as_ref());
@@ -173,7 +202,7 @@ impl<'a> Run<'a> {
             recounting: tokio::sync::Mutex::default(),
             plan,
             division,
-            is_retry: false,
+            has_begun: AtomicBool::new(is_retry),
             cause: Mutex::new(Cause::Outage),
         })
     }
@@ -211,11 +240,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    async fn request(
-        &self,
-        source: &Source<'_>,
-        has: Vec<String>,
-    ) -> Result<SnapshotStream, ClientError> {
+    async fn request(&self, source: &Source<'_>, has: Vec<String>) -> Result<SnapshotStream, Stop> {
         let request = BackupRequest {
             has,
             counter: source.counter.clone(),
@@ -223,15 +248,23 @@ impl<'a> Run<'a> {
         let bytes_per_s = self
             .bytes_per_s
             .div_ceil(self.at_once.load(Ordering::Relaxed));
-        receive(source.url, self.secret, &request, bytes_per_s).await
+        let parts = receive(source.url, self.secret, &request, bytes_per_s).await;
+        let parts = parts.map_err(|failure| Stop::of_request(failure, self.has_begun()))?;
+        self.has_begun.store(true, Ordering::Relaxed);
+        Ok(parts)
+    }
+
+    fn has_begun(&self) -> bool {
+        self.has_begun.load(Ordering::Relaxed)
     }
 
     /// The service's reopening count, if the service reports one and has several partitions.
-    async fn reopenings(&self) -> Result<Option<u64>, ClientError> {
+    async fn reopenings(&self) -> Result<Option<u64>, Stop> {
         if self.plan.reopenings.is_none() || self.plan.partitions < 2 {
             return Ok(None);
         }
-        let plan = request_backup_plan(self.url, self.secret).await?;
+        let plan = BackupClient::new(self.url, self.secret).plan().await;
+        let plan = plan.map_err(|failure| Stop::of_request(failure, self.has_begun()))?;
         Ok(plan.and_then(|plan| plan.reopenings))
     }
 
@@ -241,7 +274,7 @@ impl<'a> Run<'a> {
         source: &Source<'_>,
         to: &Path,
         progress: Progress<'_>,
-    ) -> Result<Cut, CopyError> {
+    ) -> Result<Cut, Stop> {
         let dir = BackupDir::open(to)?.with_origin(source.origin.clone());
         let (has, mut dir) = checking(move || Ok((dir.has()?, dir))).await?;
         let before = self.reopenings().await?;
@@ -276,7 +309,7 @@ impl<'a> Run<'a> {
         set: &Path,
         of: Partitioning,
         progress: Progress<'_>,
-    ) -> Result<Vec<BackupSummary>, CopyError> {
+    ) -> Result<Vec<BackupSummary>, Stop> {
         let is_counter = self.plan.division.is_some();
         if is_counter
             && of
@@ -289,7 +322,10 @@ impl<'a> Run<'a> {
                 "this counter has only {names}: name a coordinator by --url, or one of them by \
                  --counter"
             );
-            return Err(unusable(self.url, why));
+            return Err(Stop {
+                error: unusable(self.url, why),
+                cause: Cause::of_unready(self.has_begun()),
+            });
         }
         let _lock = set::open(set, of)?;
         for partition in of.all() {
@@ -322,7 +358,7 @@ impl<'a> Run<'a> {
         set: &Path,
         of: Partitioning,
         progress: Progress<'_>,
-    ) -> Result<Vec<Cut>, CopyError> {
+    ) -> Result<Vec<Cut>, Stop> {
         let mut repeats = 0;
         loop {
             let next = to_repeat(&cuts, self.reopenings().await?, repeats);
@@ -330,7 +366,7 @@ impl<'a> Run<'a> {
             if next.partitions.is_empty() {
                 return Ok(cuts);
             } else if repeats == REPEATS_MAX {
-                return Err(unusable(self.url, KEEPS_REOPENING));
+                return Err(unusable(self.url, KEEPS_REOPENING).into());
             }
             repeats += 1;
             raise_files_limit();
@@ -387,7 +423,7 @@ impl<'a> Run<'a> {
         };
         let (mut replicas, mut errors) = (self.replicas(part.0), Vec::new());
         if replicas.is_empty() {
-            self.note_failure(Cause::of_unready(self.is_retry));
+            self.note_failure(Cause::of_unready(self.has_begun()));
             return Err(failed(
                 &"no replica is complete; headcount status tells why",
             ));
@@ -401,18 +437,21 @@ impl<'a> Run<'a> {
                 .as_ref()
                 .is_none_or(|label| label.counter != replica.counter)
         });
-        let (mut is_fork, mut cause) = (false, Cause::Outage);
+        let (mut is_fork, mut cause) = (false, None);
         for replica in replicas {
             match self.replica(replica, set, part, progress).await {
                 Ok(received) => return Ok(received),
-                Err(error) => {
+                Err(Stop { error, cause: own }) => {
                     is_fork |= matches!(error, CopyError::Backup(BackupError::Forked { .. }));
-                    cause = cause.max(Cause::of(&error));
+                    // One replica is enough, so waiting may help although another refuses for good.
+                    if own != Cause::Lasting || !matches!(error, CopyError::Client(_)) {
+                        cause = cause.max(Some(own));
+                    }
                     errors.push(format!("{}: {error}", replica.counter));
                 }
             }
         }
-        self.note_failure(cause);
+        self.note_failure(cause.unwrap_or(Cause::Lasting));
         Err(Failure {
             is_fork,
             ..failed(&errors.join("; "))
@@ -430,12 +469,15 @@ impl<'a> Run<'a> {
         set: &Path,
         part: PartitionOf,
         progress: Progress<'_>,
-    ) -> Result<Received, CopyError> {
+    ) -> Result<Received, Stop> {
         let failed = |error| unusable(set.display(), error);
         let dir = set::dir_to_write(set, part).map_err(failed)?;
         let source = self.source(replica)?;
         let (cut, replaces) = match self.store(&source, &dir, progress).await {
-            Err(CopyError::Backup(BackupError::OtherStore { .. })) => {
+            Err(Stop {
+                error: CopyError::Backup(BackupError::OtherStore { .. }),
+                ..
+            }) => {
                 // Different stores use the same file names for different contents.
                 let next = set::next_dir(&dir);
                 let cut = self.store(&source, &next, progress).await?;
@@ -531,18 +573,12 @@ pub(crate) async fn attempt_backup(
 ) -> Result<Copied, (CopyError, Cause)> {
     refuse_file(to, "--to, or write one file with --to - > FILE")
         .map_err(|error| (error.into(), Cause::Lasting))?;
-    let planned = Run::plan(url, secret, bytes_per_s).await;
-    let mut run = planned.map_err(|error| match error {
-        CopyError::Client(ref refused) if !is_outage(refused) => (error, Cause::Lasting),
-        _ => (error, Cause::of_unready(is_retry)),
-    })?;
-    run.is_retry = is_retry;
-    copy(&run, counter, to, progress).await.map_err(|error| {
-        let cause = match &error {
-            CopyError::Partly(_) => *run.cause.lock(),
-            error => Cause::of(error),
-        };
-        (error, cause)
+    let planned = Run::plan(url, secret, bytes_per_s, is_retry).await;
+    let run = planned.map_err(|stop| (stop.error, stop.cause))?;
+    let copied = copy(&run, counter, to, progress).await;
+    copied.map_err(|stop| match stop.error {
+        CopyError::Partly(_) => (stop.error, *run.cause.lock()),
+        _ => (stop.error, stop.cause),
     })
 }
 
@@ -551,7 +587,7 @@ async fn copy(
     counter: Option<&CounterName>,
     to: &Path,
     progress: impl FnMut(u64),
-) -> Result<Copied, CopyError> {
+) -> Result<Copied, Stop> {
     let (progress, received) = (RefCell::new(progress), Cell::new(0));
     let progress = &|bytes| {
         received.set(received.get() + bytes as u64);
@@ -572,7 +608,7 @@ async fn copy(
                  service, which is unchanged; {remedy}, or use an empty directory",
                 to.display()
             );
-            return Err(unusable(run.url, why));
+            return Err(unusable(run.url, why).into());
         }
         _ => vec![run.store(&run.only(counter)?, to, progress).await?.summary],
     };
@@ -613,9 +649,11 @@ pub async fn back_up_to(
     output: &mut impl Write,
 ) -> Result<u64, CopyError> {
     let failed = |error| CopyError::Stream("standard output", error);
-    let run = Run::plan(url, secret, bytes_per_s).await?;
+    let run = Run::plan(url, secret, bytes_per_s, false).await;
+    let run = run.map_err(|stop| stop.error)?;
     let source = run.only(counter)?;
-    let mut parts = run.request(&source, Vec::new()).await?;
+    let parts = run.request(&source, Vec::new()).await;
+    let mut parts = parts.map_err(|stop| stop.error)?;
     let head = source
         .origin
         .as_ref()

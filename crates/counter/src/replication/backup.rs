@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
+use futures_util::{FutureExt, TryFutureExt};
 use tokio::sync::{Semaphore, oneshot};
 
 use super::barriers::NoBarrier;
@@ -16,7 +16,8 @@ use crate::task::control::{Command, ControlError, CounterControl};
 use crate::{Distrust, LocalCounter, Peers};
 use headcount_model::{BatchId, Requirement};
 use headcount_rpc::{
-    BackupRefused, BackupSource, ColdEpochs, QueryError, ReadRequirement, Replica, SnapshotStream,
+    BackupObstacle, BackupRefused, BackupSource, ColdEpochs, QueryError, ReadRequirement, Replica,
+    SnapshotStream,
 };
 use headcount_runtime::clock::now_ms;
 use headcount_store::{StoreError, StoreReader};
@@ -37,6 +38,35 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Timeout for the counter to get what its peers have.
 const COVER_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Why a backup did not begin.
+struct Refusal {
+    refused: BackupRefused,
+    /// Only for [`BackupRefused::NotComplete`], which has several causes.
+    obstacle: Option<BackupObstacle>,
+}
+
+impl Refusal {
+    fn not_complete(obstacle: BackupObstacle, why: String) -> Self {
+        Self {
+            refused: BackupRefused::NotComplete(why),
+            obstacle: Some(obstacle),
+        }
+    }
+}
+
+impl From<BackupRefused> for Refusal {
+    fn from(refused: BackupRefused) -> Self {
+        let obstacle = None;
+        Self { refused, obstacle }
+    }
+}
+
+impl From<QueryError> for Refusal {
+    fn from(error: QueryError) -> Self {
+        BackupRefused::Counter(error).into()
+    }
+}
 
 /// Makes backups of one counter, one at a time.
 pub struct Backups<R> {
@@ -88,31 +118,36 @@ impl<R: StoreReader> Backups<R> {
     /// # Errors
     /// The counter may be incomplete, or is in a cluster and cannot write a checkpoint.
     pub async fn prepare(&self) -> Result<(), BackupRefused> {
+        self.checkpoint().await.map_err(|refusal| refusal.refused)
+    }
+
+    async fn checkpoint(&self) -> Result<(), Refusal> {
         tracing::info!(counter = self.counter.name(), "backup requested");
         self.check_complete().await?;
         let passed = (self.pass_barriers)().await;
         let barriers = passed.map_err(|error| {
-            BackupRefused::NotComplete(format!(
-                "{error}; the counter is far behind, or the broker is not reachable"
-            ))
+            Refusal::not_complete(
+                BackupObstacle::Outage,
+                format!("{error}; the counter is far behind, or the broker is not reachable"),
+            )
         })?;
         self.get_what_peers_have(&barriers).await?;
         match self.control.send(Command::Checkpoint).await {
             Ok(()) => {}
             // The backup reads the unflushed commits from memory.
             Err(ControlError::Full(_)) if self.is_alone => {}
-            Err(ControlError::Full(what)) => return Err(BackupRefused::Full(what)),
+            Err(ControlError::Full(what)) => return Err(BackupRefused::Full(what).into()),
             Err(error) => return Err(QueryError::Unreachable(error.to_string()).into()),
         }
         // Check again: the checkpoint includes any loss reported in the meantime.
         self.check_complete().await
     }
 
-    async fn begin(&self, has: Vec<String>) -> Result<SnapshotStream, BackupRefused> {
+    async fn begin(&self, has: Vec<String>) -> Result<SnapshotStream, Refusal> {
         let one = Arc::clone(&self.one).try_acquire_owned();
         let permit = one.map_err(|_| BackupRefused::Busy)?;
         let taken_at_ms = now_ms();
-        self.prepare().await?;
+        self.checkpoint().await?;
         let copy = Arc::clone(&self.copy);
         let (full, mut was_full) = oneshot::channel();
         let chunks = move || {
@@ -130,14 +165,14 @@ impl<R: StoreReader> Backups<R> {
         begun.map_err(|error| {
             was_full
                 .try_recv()
-                .map_or(error.into(), BackupRefused::Full)
+                .map_or(error.into(), |what| BackupRefused::Full(what).into())
         })
     }
 
     /// Waits until the counter has every batch that any peer had after the barriers. A coordinator
     /// that does not list this counter may have acknowledged batches without publishing them to
     /// this counter's queue, and a queue may have lost its last batches.
-    async fn get_what_peers_have(&self, barriers: &[BatchId]) -> Result<(), BackupRefused> {
+    async fn get_what_peers_have(&self, barriers: &[BatchId]) -> Result<(), Refusal> {
         let after = ReadRequirement {
             barriers: barriers.to_vec(),
             wait: PEER_TIMEOUT,
@@ -152,16 +187,17 @@ impl<R: StoreReader> Backups<R> {
         let mut doubt = (self.distrust)(self.counter.name());
         for (peer, compared) in peers.iter().zip(join_all(asked).await) {
             let compared = compared.map_err(|error| {
-                BackupRefused::NotComplete(format!(
+                let why = format!(
                     "the comparison with another counter failed: {error}; run the command again"
-                ))
+                );
+                Refusal::not_complete(BackupObstacle::Outage, why)
             })?;
             let compared = compared.unwrap_or_default();
             doubt.take_if(|_| compared.is_full() && (self.distrust)(peer.name()).is_none());
             batches.union_with(&compared.covered);
         }
         if let Some(why) = doubt {
-            return Err(BackupRefused::NotComplete(why));
+            return Err(Refusal::not_complete(BackupObstacle::Unready, why));
         }
         let all = ReadRequirement {
             batches,
@@ -172,20 +208,20 @@ impl<R: StoreReader> Backups<R> {
         if self.counter.coverage(&all).await?.has_batches() {
             Ok(())
         } else {
-            Err(BackupRefused::NotComplete(format!(
+            let why = format!(
                 "the counter {} lacks batches that others have, and gets them soon; run the \
                  command again",
                 self.counter.name()
-            )))
+            );
+            Err(Refusal::not_complete(BackupObstacle::Outage, why))
         }
     }
 
-    async fn check_complete(&self) -> Result<(), BackupRefused> {
+    async fn check_complete(&self) -> Result<(), Refusal> {
         let (name, status) = (self.counter.name(), self.counter.status().await?);
         if let Some(problem) = status.problem.as_ref().filter(|_| !self.is_alone) {
-            return Err(BackupRefused::NotComplete(format!(
-                "the counter {name} takes nothing from its queue: {problem}"
-            )));
+            let why = format!("the counter {name} takes nothing from its queue: {problem}");
+            return Err(Refusal::not_complete(BackupObstacle::Lasting, why));
         }
         if status.is_whole() {
             return Ok(());
@@ -195,13 +231,17 @@ impl<R: StoreReader> Backups<R> {
         let others = self.complete_peers().await;
         let advice = match others.as_slice() {
             [] => "no other counter has everything; wait until one has, or run headcount \
-                 accept-loss if that is not possible"
+                 accept-loss if that is not possible, which cannot be undone"
                 .to_owned(),
             others => format!("back up a complete counter: {}", others.join(", ")),
         };
-        Err(BackupRefused::NotComplete(format!(
-            "the counter {name} may lack items{why}; {advice}"
-        )))
+        let obstacle = if self.is_alone {
+            BackupObstacle::Lasting
+        } else {
+            BackupObstacle::Unready
+        };
+        let why = format!("the counter {name} may lack items{why}; {advice}");
+        Err(Refusal::not_complete(obstacle, why))
     }
 
     /// The names of the peers that have everything.
@@ -216,6 +256,14 @@ impl<R: StoreReader> Backups<R> {
 
 impl<R: StoreReader> BackupSource for Backups<R> {
     fn backup(&self, has: Vec<String>) -> BoxFuture<'_, Result<SnapshotStream, BackupRefused>> {
-        self.begin(has).boxed()
+        self.begin(has).map_err(|refusal| refusal.refused).boxed()
+    }
+
+    fn backup_or_obstacle(
+        &self,
+        has: Vec<String>,
+    ) -> BoxFuture<'_, Result<SnapshotStream, (BackupRefused, Option<BackupObstacle>)>> {
+        let parts = |refusal: Refusal| (refusal.refused, refusal.obstacle);
+        self.begin(has).map_err(parts).boxed()
     }
 }
