@@ -1,7 +1,7 @@
 //! Why a request to another node failed, and how callers see the failure.
 //!
 //! Invariant: a timeout stays distinct from other failures until it leaves this crate. Statuses,
-//! types and codes decide what a failure means; text decides only where an older node sends no code.
+//! types and codes decide what a failure means; text does only where an older node sends no code.
 
 use headcount_client::ClientError;
 use headcount_rpc::{BackupObstacle, QueryError};
