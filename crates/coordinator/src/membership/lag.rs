@@ -1,7 +1,10 @@
 //! How far a counter is behind, in time.
 //!
 //! Invariant: while batches wait in its queue and the counter applies none, its lag grows with the
-//! clock.
+//! clock. No time of another machine is subtracted from a time of this one.
+
+use std::collections::VecDeque;
+use std::time::Duration;
 
 use tokio::time::Instant;
 
@@ -13,11 +16,29 @@ const BEHIND_MS: u64 = 60_000;
 /// Lag below which a counter has caught up again.
 const CAUGHT_UP_MS: u64 = 5_000;
 
+/// The least time between two remembered ends of a queue.
+const TAIL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Maximum remembered ends of a queue. Beyond it, every second one is forgotten.
+const TAILS_MAX: usize = 1_024;
+
+/// The end of a queue at some time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Tail {
+    at: Instant,
+    /// The value of [`LagClock::taken`] at which the counter has passed this end.
+    taken: u64,
+}
+
 /// The last observed progress of one counter.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct LagClock {
-    /// The number of batches that the counter has applied.
+    /// The number of batches that the counter has applied or skipped in its incarnation.
     applied: u64,
+    /// The same over all incarnations that were seen.
+    taken: u64,
+    /// The ends of the queue that the counter has not passed, oldest first.
+    tails: VecDeque<Tail>,
     /// The lag that the counter last reported, in milliseconds.
     reported_ms: u64,
     /// When the current value of `applied` was first seen.
@@ -36,10 +57,38 @@ pub(crate) enum LagChange {
 impl LagClock {
     /// Notes the status of the counter at `now`.
     pub(crate) fn note(&mut self, status: &Status, now: Instant) {
-        if self.since.is_none() || status.applied != self.applied {
-            (self.applied, self.since) = (status.applied, Some(now));
+        let applied = status.applied.saturating_add(status.redeliveries);
+        if self.since.is_some() {
+            // A restarted counter counts from 0.
+            let more = applied.checked_sub(self.applied).unwrap_or(applied);
+            self.taken = self.taken.saturating_add(more);
+        }
+        if self.since.is_none() || applied != self.applied {
+            (self.applied, self.since) = (applied, Some(now));
         }
         self.reported_ms = status.lag_ms;
+    }
+
+    /// Notes that the queue has `messages` at `now`, and has not been empty since `waits_since`.
+    pub(crate) fn note_queue(&mut self, messages: u64, waits_since: Option<Instant>, now: Instant) {
+        let Some(waits_since) = waits_since else {
+            return self.tails.clear();
+        };
+        let is_passed = |tail: &Tail| tail.taken <= self.taken || tail.at < waits_since;
+        while self.tails.front().is_some_and(is_passed) {
+            self.tails.pop_front();
+        }
+        let taken = self.taken.saturating_add(messages);
+        let is_new = |last: &Tail| taken > last.taken && now >= last.at + TAIL_INTERVAL;
+        if self.tails.back().is_none_or(is_new) {
+            // Without any status, nothing is known to have left the queue.
+            let is_first = self.since.is_none() && self.tails.is_empty();
+            let at = if is_first { waits_since } else { now };
+            self.tails.push_back(Tail { at, taken });
+        }
+        if self.tails.len() > TAILS_MAX {
+            self.tails = self.tails.iter().copied().step_by(2).collect();
+        }
     }
 
     /// The lag at `now`, in milliseconds. `waits_since` is when the counter's queue became
@@ -50,7 +99,9 @@ impl LagClock {
             (None, Some(_)) => Some(self.reported_ms),
             (Some(waits), since) => {
                 let stalled_for = now.duration_since(since.map_or(waits, |since| since.max(waits)));
-                Some(self.reported_ms.max(stalled_for.as_millis() as u64))
+                let queued_for = self.tails.front().map(|tail| now.duration_since(tail.at));
+                let waited = stalled_for.max(queued_for.unwrap_or_default());
+                Some(self.reported_ms.max(waited.as_millis() as u64))
             }
         }
     }
@@ -70,8 +121,6 @@ impl LagClock {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]
@@ -104,6 +153,35 @@ mod tests {
         clock.note(&idle, after(700));
         assert_eq!(clock.lag_ms(None, after(700)), Some(0));
         assert_eq!(clock.lag_ms(Some(after(690)), after(700)), Some(10_000));
+    }
+
+    /// The lag in seconds after each of `samples`, which are a second apart and have the applied
+    /// batches and the length of the queue.
+    fn lags_s(samples: impl Iterator<Item = (u64, u64)>) -> Vec<u64> {
+        let (start, mut clock) = (Instant::now(), LagClock::default());
+        let lags = samples.zip(0..).map(|((applied, messages), second)| {
+            let now = start + Duration::from_secs(second);
+            let waits_since = (messages > 0).then_some(start);
+            let status = Status {
+                applied,
+                ..Status::default()
+            };
+            clock.note(&status, now);
+            clock.note_queue(messages, waits_since, now);
+            assert!(clock.tails.len() <= TAILS_MAX);
+            clock.lag_ms(waits_since, now).expect("known") / 1_000
+        });
+        lags.collect()
+    }
+
+    #[test]
+    fn a_backlog_shows_while_the_counter_makes_progress() {
+        let steady = |messages| lags_s((0..200).map(|second| (10 * second, messages)))[199];
+        assert_eq!((steady(5), steady(900)), (0, 89));
+        let half_as_fast = lags_s((0..5_000).map(|second| (10 * second, 10 * second)));
+        assert!((2_300..=2_500).contains(&half_as_fast[4_999]));
+        let restart = [(70, 10), (70, 20), (70, 30), (5, 25), (15, 15), (30, 0)];
+        assert_eq!(lags_s(restart.into_iter()), [0, 1, 2, 3, 3, 0]);
     }
 
     #[test]

@@ -39,9 +39,8 @@ pub struct CounterInfo {
     pub queue_messages: Option<u64>,
     /// Appended batches that it has not applied, as far as known.
     pub lag_batches: Option<u64>,
-    /// The lag in milliseconds: the age of the last batch when the counter applied it, or the time
-    /// for which queued batches have waited without progress, whichever is greater. Available even
-    /// while the counter does not answer.
+    /// The lag in milliseconds: how long batches wait in the counter's queue or in the counter,
+    /// whichever is greater. Available even while the counter does not answer.
     pub lag_ms: Option<u64>,
     /// Time since its last announcement, in milliseconds.
     pub last_seen_ms_ago: Option<u64>,
@@ -274,25 +273,21 @@ impl Members {
     /// Queries the status of a counter for maintenance, and notes its lag.
     pub(crate) async fn poll_status(&self, member: &Member) {
         let status = member.status_for_maintenance().await;
-        let waits_since = self.reported_state(&member.name).waits_since;
-        self.note_lag(&member.name, status.as_ref().ok(), waits_since);
+        let state = self.reported_state(&member.name);
+        self.note_lag(&member.name, status.as_ref().ok(), &state);
     }
 
     /// Records `status` and returns the counter's lag in milliseconds. Logs when the counter falls
     /// behind or catches up.
-    fn note_lag(
-        &self,
-        name: &str,
-        status: Option<&Status>,
-        waits_since: Option<Instant>,
-    ) -> Option<u64> {
+    fn note_lag(&self, name: &str, status: Option<&Status>, state: &ReportedState) -> Option<u64> {
         let mut lags = self.lags.lock();
         let clock = lags.entry(name.to_owned()).or_default();
         let now = Instant::now();
         if let Some(status) = status {
             clock.note(status, now);
         }
-        let lag_ms = clock.lag_ms(waits_since, now)?;
+        clock.note_queue(state.queue_messages.unwrap_or(0), state.waits_since, now);
+        let lag_ms = clock.lag_ms(state.waits_since, now)?;
         match clock.change(lag_ms) {
             Some(LagChange::FellBehind) => tracing::warn!(
                 counter = name,
@@ -313,7 +308,7 @@ impl Members {
             None => Err(NoStatus::Failed(unseen())),
         };
         let state = self.reported_state(name);
-        let lag_ms = self.note_lag(name, status.as_ref().ok(), state.waits_since);
+        let lag_ms = self.note_lag(name, status.as_ref().ok(), &state);
         let is_busy = |member: &Arc<Member>| {
             let counter = LateCounter {
                 unheard_for: state.seen_at.map(|at| at.elapsed()),

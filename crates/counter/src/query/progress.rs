@@ -17,7 +17,7 @@ use headcount_model::{BatchId, Epoch, LossId, Partition, Sequence};
 /// The task's statistics since the process started.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct TaskStats {
-    /// Age of the last applied batch when it was committed, in milliseconds.
+    /// Time from the arrival of the last applied batch to its commit, in milliseconds.
     pub lag_ms: u64,
     /// When the last batch was committed.
     pub applied_at: Option<Instant>,
@@ -228,8 +228,8 @@ impl Watching {
         *self.0.stats.lock()
     }
 
-    /// How far the counter is behind, in milliseconds: the age of the last batch when it was
-    /// committed, unless that was long ago, or the time that the present commit takes if that is
+    /// How far the counter is behind, in milliseconds: how long the last batch waited for its
+    /// commit, unless that was long ago, or the time that the present commit takes if that is
     /// longer.
     pub(crate) fn lag_ms(&self) -> u64 {
         let pending = self.0.pending_since.lock().map(|since| since.elapsed());

@@ -20,6 +20,7 @@
 //! long would exceed the broker's `consumer_timeout`.
 
 pub(crate) mod apply;
+mod arrivals;
 #[cfg(test)]
 mod commit_delay_tests;
 pub(crate) mod control;
@@ -44,10 +45,10 @@ use tokio::time::{Instant, Interval, MissedTickBehavior};
 
 use crate::query::progress::Progress;
 use crate::{Applied, LocalCounter};
+use arrivals::Arrivals;
 use control::{CounterControl, Ordered};
 use headcount_log::{Delivered, Deliveries, Delivery, DeliveryError, DeliveryTag};
 use headcount_model::{Batch, BatchId, Epoch, TenantItems};
-use headcount_runtime::clock::now_ms;
 use headcount_store::{Store, StoreError, StoreReader};
 use loss_acceptance::Own;
 use metrics::Metrics;
@@ -104,6 +105,7 @@ pub struct CounterTask<S: Store, D: Deliveries> {
     pub(super) deliveries: D,
     pub(super) progress: Progress,
     pending: Pending,
+    arrivals: Arrivals,
     /// The batches that `pending` records. The allocation is reused.
     pub(super) recorded: Vec<BatchId>,
     commands: mpsc::Receiver<Ordered>,
@@ -133,6 +135,7 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
             deliveries,
             progress,
             pending: Pending::default(),
+            arrivals: Arrivals::default(),
             recorded: Vec::new(),
             commands,
             control,
@@ -180,7 +183,8 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
             checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
             checks
         });
-        tokio::select! {
+        let began = Instant::now();
+        let event = tokio::select! {
             delivered = self.deliveries.next(), if !self.progress.is_halted() => {
                 Event::Delivered(delivered)
             }
@@ -190,7 +194,9 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
             _ = checks.tick() => Event::CheckDue,
             Some(command) = self.commands.recv() => Event::Command(command),
             () = self.progress.wanted(), if due.is_some() => Event::Wanted,
-        }
+        };
+        self.arrivals.note_wait(began.elapsed());
+        event
     }
 
     /// Handles an event. Returns whether the task continues.
@@ -312,7 +318,9 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
             // Barriers may have waited long in a node that was cut off from the broker, and history
             // marks have no timestamp.
             if batch.item_count() > 0 {
-                pending.accepted_at_ms = pending.accepted_at_ms.max(Some(batch.accepted_at_ms()));
+                let (epoch, sealed_ms) = (batch.id().epoch, batch.accepted_at_ms());
+                pending.arrived_at =
+                    Some(self.arrivals.note_batch(epoch, sealed_ms, Instant::now()));
             }
         }
         Ok(())
@@ -348,7 +356,7 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
             self.progress.doubt(why);
         }
         self.progress.set_pending(None);
-        let lag_ms = pending.accepted_at_ms.map(|at| now_ms().saturating_sub(at));
+        let lag_ms = pending.arrived_at.map(|at| at.elapsed().as_millis() as u64);
         self.progress.note(&pending.barriers, |stats| {
             if let Some(lag_ms) = lag_ms {
                 (stats.lag_ms, stats.applied_at) = (lag_ms, Some(Instant::now()));

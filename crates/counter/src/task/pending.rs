@@ -28,8 +28,8 @@ pub(crate) struct Pending {
     /// Why batches may have been lost, as the log last reported.
     pub doubt: Option<String>,
     pub barriers: Vec<BatchId>,
-    /// When the newest batch was sealed.
-    pub accepted_at_ms: Option<u64>,
+    /// When the newest batch reached the counter.
+    pub arrived_at: Option<Instant>,
     /// Items counted for the first time.
     pub counted: u64,
     /// Items that had been counted before.

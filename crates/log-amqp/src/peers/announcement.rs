@@ -80,7 +80,7 @@ pub struct Announcement {
     pub tenants: u64,
     /// The number of a counter's items.
     pub items: u64,
-    /// The age of the last batch when a counter applied it, in milliseconds.
+    /// How long the last batch waited in the counter, in milliseconds.
     pub lag_ms: u64,
     /// The newest batch format that the node can read.
     pub wire_version: u8,

@@ -226,8 +226,8 @@ pub(crate) struct CounterAnswer {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     position: Option<PositionAnswer>,
-    /// The counter's lag, in milliseconds: the age of the last batch when it was applied, plus the
-    /// time since then if more batches are waiting.
+    /// The counter's lag, in milliseconds: how long batches wait in its queue or in the counter,
+    /// whichever is greater.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     lag_ms: Option<u64>,
