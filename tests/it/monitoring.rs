@@ -2,8 +2,8 @@
 //!
 //! Invariant: metrics, `status` and the summaries of the tools agree.
 
-use std::io::Write;
-use std::net::TcpStream;
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpStream};
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -108,6 +108,37 @@ fn hang_up(node: &Node, path: &str, body: &str, sent_bytes: usize) {
     rustix::net::sockopt::set_socket_linger(&caller, Some(wait::TEST_TIMEOUT)).expect("set");
     let request = head + &body[..sent_bytes];
     caller.write_all(request.as_bytes()).expect("sent");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn callers_that_half_close_and_read_their_answer_have_not_left() {
+    let node = Node::start(&[]);
+    let mut spend = reading("a", 0, 2, 5, "s");
+    spend["limits"] = json!([{"meter": "cost", "max": 1_000}]);
+    let body = spend.to_string();
+    // The pause makes each half-close arrive before its spend is decided.
+    node.pause();
+    let callers = ["1.0", "1.1"].repeat(6).into_iter().map(|version| {
+        let mut caller = TcpStream::connect(node.url().replace("http://", "")).expect("connected");
+        let request = format!(
+            "POST /spend HTTP/{version}\r\nHost: localhost\r\nContent-Type: application/json\r\n\
+             Content-Length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        caller.write_all(request.as_bytes()).expect("sent");
+        caller.shutdown(Shutdown::Write).expect("half-closed");
+        caller
+    });
+    let callers = Vec::from_iter(callers);
+    node.resume();
+    for mut caller in callers {
+        let mut answer = String::new();
+        caller.read_to_string(&mut answer).expect("read");
+        assert_eq!(answer.split(' ').nth(1), Some("200"), "{answer}");
+    }
+    let ran = run(&["status", "--url", node.url()]);
+    assert!(ran.status.success(), "{ran:?}");
+    assert_eq!(metric(&node, "spends_abandoned_total").await, Some(0));
 }
 
 #[tokio::test(flavor = "multi_thread")]

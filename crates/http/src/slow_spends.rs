@@ -111,11 +111,14 @@ impl Window {
         slots.filter(move |slot| now_s < slot.second + WINDOW_S)
     }
 
-    fn note_spend(&mut self, took: Duration, is_abandoned: bool, now_s: u64) {
+    fn note_spend(&mut self, took: Duration, now_s: u64) {
         let slot = self.slot(now_s);
         slot.spends += 1;
         slot.slow += u64::from(took > SLOW);
-        slot.abandoned += u64::from(is_abandoned);
+    }
+
+    fn note_abandoned(&mut self, now_s: u64) {
+        self.slot(now_s).abandoned += 1;
     }
 
     fn note_holder(&mut self, holder: Holder, now_s: u64) {
@@ -209,10 +212,16 @@ impl RecentSpends {
         self.began.elapsed().as_secs()
     }
 
-    /// Notes a spend that has ended. `is_abandoned` is whether its caller had left.
-    pub(crate) fn note(&self, took: Duration, is_abandoned: bool) {
+    /// Notes a spend that has ended.
+    pub(crate) fn note(&self, took: Duration) {
         let now_s = self.now_s();
-        self.window.lock().note_spend(took, is_abandoned, now_s);
+        self.window.lock().note_spend(took, now_s);
+    }
+
+    /// Notes that the caller of a noted spend had left.
+    pub(crate) fn note_abandoned(&self) {
+        let now_s = self.now_s();
+        self.window.lock().note_abandoned(now_s);
     }
 
     /// Notes who holds the lock. Must be called about every second, so that moves are dated.
@@ -258,6 +267,15 @@ impl SpendReport {
 mod tests {
     use super::*;
 
+    impl Window {
+        fn note_ended(&mut self, took: Duration, is_abandoned: bool, now_s: u64) {
+            self.note_spend(took, now_s);
+            if is_abandoned {
+                self.note_abandoned(now_s);
+            }
+        }
+    }
+
     fn holder(name: &str) -> Holder {
         Holder {
             name: name.into(),
@@ -266,7 +284,7 @@ mod tests {
     }
 
     fn note_slow(window: &mut Window, spends: u64, now_s: u64) {
-        (0..spends).for_each(|_| window.note_spend(2 * SLOW, true, now_s));
+        (0..spends).for_each(|_| window.note_ended(2 * SLOW, true, now_s));
     }
 
     #[track_caller]
@@ -281,12 +299,12 @@ mod tests {
     fn spends_are_slow_while_over_a_twentieth_of_the_last_minute_were() {
         for (took, is_abandoned) in [(2 * SLOW, false), (Duration::ZERO, true)] {
             let mut window = Window::new();
-            (0..9).for_each(|_| window.note_spend(took, is_abandoned, 0));
+            (0..9).for_each(|_| window.note_ended(took, is_abandoned, 0));
             assert_eq!(window.why_slow(false, 0), None);
-            (0..190).for_each(|_| window.note_spend(SLOW, false, 0));
-            window.note_spend(took, is_abandoned, 0);
+            (0..190).for_each(|_| window.note_ended(SLOW, false, 0));
+            window.note_ended(took, is_abandoned, 0);
             assert_eq!(window.why_slow(false, 0), None);
-            window.note_spend(took, is_abandoned, 59);
+            window.note_ended(took, is_abandoned, 59);
             assert_has(window.why_slow(false, 59), "Of 201");
             assert_eq!(window.why_slow(false, 60), None);
         }

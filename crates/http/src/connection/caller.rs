@@ -240,6 +240,21 @@ impl Caller {
         })
     }
 
+    /// Runs `action` at the end of the connection if the client turns out to have left, so that
+    /// the response to its current request is refused. For a client that [`Self::has_closed`].
+    pub(crate) fn if_gone(&self, action: impl FnOnce() + Send + 'static) {
+        if let Some(connection) = &self.0 {
+            connection.receipt.if_refused(action);
+        }
+    }
+
+    /// Decides about the actions of [`Self::if_gone`], after the connection's last response.
+    pub(crate) async fn settle(&self) {
+        if let Some(connection) = &self.0 {
+            connection.receipt.settle(&connection.write).await;
+        }
+    }
+
     /// Whether the client has closed its side or reset the connection by now.
     pub(crate) fn has_closed(&self) -> bool {
         // Tokio reads a new connection before it has seen any event. So it misses the close of a

@@ -7,6 +7,7 @@ pub(crate) mod audit;
 pub(crate) mod auth;
 pub(crate) mod caller;
 pub(crate) mod drain_body;
+mod receipt;
 pub(crate) mod rejections;
 pub(crate) mod tls;
 
@@ -27,6 +28,7 @@ use crate::request::origin::AccessLimits;
 use audit::AuditLog;
 use headcount_net::{ReadHalf, Stream, WriteHalf};
 use headcount_runtime::supervisor::Supervisor;
+use receipt::Receipt;
 use rejections::Rejections;
 use tls::Certificate;
 
@@ -107,6 +109,8 @@ pub(super) struct Connection {
     pub has_begun: AtomicBool,
     /// Whether bytes of a response wait for the client to read.
     pub write_waits: AtomicBool,
+    /// Whether responses have reached a client that had closed its side.
+    receipt: Receipt,
     /// The peak size of hyper's receive buffer beyond [`KEPT_BYTES_MAX`], until hyper frees it.
     buffer_bytes: AtomicUsize,
 }
@@ -176,6 +180,7 @@ impl Connection {
             answering: AtomicBool::new(false),
             has_begun: AtomicBool::new(has_begun),
             write_waits: AtomicBool::new(false),
+            receipt: Receipt::default(),
             buffer_bytes: AtomicUsize::new(0),
         });
         let bytes = Bytes {
@@ -233,6 +238,9 @@ impl Bytes {
                 written => {
                     waits(false);
                     self.untaken = None;
+                    if written.is_err() {
+                        self.connection.receipt.note_failed_write();
+                    }
                     return Poll::Ready(written);
                 }
             }

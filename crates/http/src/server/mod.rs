@@ -251,6 +251,7 @@ impl Open {
         let acceptor = self.terms.certificate.as_ref().map(Certificate::acceptor);
         #[expect(clippy::disallowed_methods, reason = "one connection")]
         let task = self.connections.spawn(async move {
+            let caller = serving.caller.clone();
             let ended = match acceptor {
                 None => serving.run(bytes).await.map_err(|error| error.to_string()),
                 Some(acceptor) => Box::pin(serving.run_encrypted(acceptor, bytes)).await,
@@ -258,6 +259,7 @@ impl Open {
             if let Err(error) = ended {
                 tracing::debug!(error, "connection ended with an error");
             }
+            caller.settle().await;
         });
         self.remember(caller, task, permit);
     }

@@ -147,7 +147,8 @@ impl SpendRequest<'_> {
     /// Records for `GET /flagged` why a body was not parsed.
     fn flag(self, problem: Problem) -> Problem {
         if problem.is_cut_off() {
-            self.note_end(Duration::ZERO, true);
+            self.app.recent_spends.note(Duration::ZERO);
+            note_abandoned(self.app);
         }
         let findings = Findings::default();
         self.app.flagged.refused(self.grant, &problem, &findings);
@@ -155,10 +156,11 @@ impl SpendRequest<'_> {
     }
 
     /// Records for the alert and for `headcount status` whether the spend was answered in time.
-    fn note_end(self, took: Duration, is_abandoned: bool) {
-        self.app.recent_spends.note(took, is_abandoned);
-        if is_abandoned {
-            outcomes::record_abandoned();
+    fn note_end(self, took: Duration) {
+        self.app.recent_spends.note(took);
+        if self.caller.has_closed() {
+            let app = Arc::clone(self.app);
+            self.caller.if_gone(move || note_abandoned(&app));
         }
     }
 
@@ -191,7 +193,13 @@ impl SpendRequest<'_> {
         }
         let took = began.elapsed();
         outcomes::record(&decided, took);
-        self.note_end(took, self.caller.has_closed());
+        self.note_end(took);
         response::render(decided?, HeldTokens::of(headers))
     }
+}
+
+/// Records that the caller of a spend has left without its answer.
+fn note_abandoned(app: &App) {
+    app.recent_spends.note_abandoned();
+    outcomes::record_abandoned();
 }
