@@ -17,6 +17,7 @@ mod log_filter;
 mod reload;
 mod sources;
 mod syntax;
+mod url_list;
 mod values;
 
 pub use access::{KeysFileArgs, KeysPlaceArgs, TlsArgs};

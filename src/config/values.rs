@@ -13,6 +13,7 @@ use std::str::FromStr;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
+use super::url_list;
 use crate::telemetry::LogFormat;
 use headcount_auth::ClusterSecret;
 use headcount_client::NodeUrl;
@@ -194,9 +195,11 @@ fn list(text: &str, must_be: impl Fn(&str) -> bool) -> Option<Vec<String>> {
 
 /// Parses URLs with passwords, separated by commas or line ends.
 pub(super) fn urls<T: FromStr<Err: Display>>(text: &str) -> Result<Vec<T>, String> {
-    let parts = text.split([',', '\n']).map(str::trim);
-    parts
-        .filter(|part| !part.is_empty())
+    if let Some(mistake) = text.lines().find_map(url_list::mistake) {
+        return Err(mistake.to_owned());
+    }
+    text.lines()
+        .flat_map(url_list::parts)
         .map(|part| part.parse().map_err(|error: T::Err| error.to_string()))
         .collect()
 }

@@ -12,6 +12,8 @@ mod read_window;
 mod topology;
 #[cfg(feature = "tls")]
 mod transport;
+#[cfg(feature = "tls")]
+mod wrong_protocol;
 
 pub(crate) use connection::{Dialer, Link, LinkEvent, timed, timed_on};
 pub(crate) use error::{BrokerError, Missing};

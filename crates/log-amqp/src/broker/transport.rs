@@ -9,7 +9,7 @@ use std::io::{self, Read, Write};
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, AsRawFd};
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
@@ -35,6 +35,7 @@ use tokio_rustls::TlsConnector;
 use super::addresses::{reach, socket_error, within};
 use super::error::BrokerError;
 use super::read_window::ReadWindow;
+use super::wrong_protocol;
 
 /// Opens a connection. For `amqps://`, trusts the PEM certificates in `authorities` in addition to
 /// the system's. `limit` is the timeout for each address of the host. The future is boxed so that
@@ -55,12 +56,18 @@ pub(super) fn open(
         let tls = tls.map_err(socket_error)?;
         let name = (host(&uri).to_owned(), uri.authority.port);
         let found = within(limit, lookup_host(name).map_err(socket_error)).await?;
+        let first_byte = Arc::new(OnceLock::new());
+        let (has_tls, answered) = (tls.is_some(), Arc::clone(&first_byte));
         let handshake = move |stream| {
-            let window = Arc::clone(&window);
-            let socket = Windowed { stream, window };
+            let socket = Windowed {
+                stream,
+                window: Arc::clone(&window),
+                first_byte: Arc::clone(&first_byte),
+            };
             open_over(socket, uri.clone(), properties.clone(), tls.clone())
         };
-        reach(found.collect(), limit, handshake).await
+        let reached = reach(found.collect(), limit, handshake).await;
+        reached.map_err(|error| wrong_protocol::explain(error, has_tls, answered.get().copied()))
     })
 }
 
@@ -124,6 +131,8 @@ fn tls_config(authorities: &str) -> io::Result<Arc<ClientConfig>> {
 struct Windowed {
     stream: TcpStream,
     window: Arc<ReadWindow>,
+    /// The first byte that any address of the host has sent, which shows the port's protocol.
+    first_byte: Arc<OnceLock<u8>>,
 }
 
 impl AsyncRead for Windowed {
@@ -136,6 +145,9 @@ impl AsyncRead for Windowed {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
         self.window.spend(buffer.filled().len() - before);
+        if let Some(&byte) = buffer.filled().get(before) {
+            self.first_byte.get_or_init(|| byte);
+        }
         Poll::Ready(Ok(()))
     }
 }
