@@ -10,6 +10,7 @@ use serde::Deserialize;
 use thiserror::Error;
 
 use super::cause;
+use super::node_url::SEPARATORS;
 
 /// The retryable statuses below 500: request timeout and too many requests.
 const TRY_AGAIN: [u16; 2] = [408, 429];
@@ -55,7 +56,8 @@ pub enum ClientError {
     /// The URL cannot be the URL of a coordinator.
     #[error(
         "{0:?} is not the URL of a coordinator, such as http://localhost:3000 or \
-         unix:/run/headcount.sock"
+         unix:/run/headcount.sock{advice}",
+        advice = advice_for_url(.0)
     )]
     Url(String),
     /// The URL has a user and a password, but the request must be signed in the same header.
@@ -201,6 +203,15 @@ impl ClientError {
             );
         }
         self
+    }
+}
+
+/// What to add to the error about an invalid URL.
+fn advice_for_url(text: &str) -> &'static str {
+    if text.contains(SEPARATORS) {
+        "; name only one address, or a load balancer in front of several"
+    } else {
+        ""
     }
 }
 

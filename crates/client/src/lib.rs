@@ -23,6 +23,7 @@ mod spend;
 mod taking_back;
 mod tenants;
 mod usage;
+mod wrong_protocol;
 
 pub use batching::{
     Client, Count, DeliveryError, Failure, Item, Lookup, MeterPages, MeterValue, Options, Pages,
@@ -52,6 +53,9 @@ pub use usage::{Bucket, Rolling, TenantUsage, UsagePage, UsagePageRequest, Usage
 
 /// Returns the root cause of an error, which says more than that a request failed.
 pub fn cause(error: &reqwest::Error) -> String {
+    if let Some(explanation) = wrong_protocol::explain(error) {
+        return explanation.to_owned();
+    }
     let mut cause: &dyn std::error::Error = error;
     while let Some(source) = cause.source() {
         cause = source;

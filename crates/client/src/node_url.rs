@@ -15,6 +15,9 @@ use headcount_net::SocketAddress;
 /// Timeout of connecting. Each address of a name gets an equal part of it.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// What people put between several addresses.
+pub(super) const SEPARATORS: [char; 2] = [',', ';'];
+
 /// The address of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeUrl {
@@ -37,7 +40,7 @@ impl NodeUrl {
 
     /// Parses only `http://…`, `https://…` or `unix:/path`.
     pub fn parse_with_scheme(text: &str) -> Result<Self, ClientError> {
-        let wrong = || ClientError::Url(text.to_owned());
+        let wrong = || ClientError::Url(without_login(text));
         let socket = match text.parse() {
             Ok(SocketAddress::Unix(path)) => Some(path),
             _ => None,
@@ -48,8 +51,12 @@ impl NodeUrl {
         };
         // Without the final slash, joining would replace the last segment of the path.
         let base = Url::parse(&format!("{url}/")).map_err(|_| wrong())?;
+        let names_several = base
+            .host_str()
+            .is_some_and(|host| host.contains(SEPARATORS))
+            || base.path().contains(SEPARATORS) && base.path().contains("://");
         match base.scheme() {
-            "http" | "https" => Ok(Self { base, socket }),
+            "http" | "https" if !names_several => Ok(Self { base, socket }),
             _ => Err(wrong()),
         }
     }
@@ -71,6 +78,21 @@ impl NodeUrl {
             None if is_this_machine(self.base.host_str().unwrap_or_default()) => builder.no_proxy(),
             None => builder,
         }
+    }
+}
+
+/// Hides all that may be a user or a password in a text that is not a valid URL.
+fn without_login(text: &str) -> String {
+    let Some((login, rest)) = text.rsplit_once('@') else {
+        return text.to_owned();
+    };
+    match login.split_once("://") {
+        Some((scheme, hidden)) if !scheme.contains(':') => {
+            // The error's advice depends on whether the text is a list.
+            let more = if hidden.contains("://") { ",***" } else { "" };
+            format!("{scheme}://***{more}@{rest}")
+        }
+        _ => format!("***@{rest}"),
     }
 }
 
@@ -153,6 +175,22 @@ mod tests {
         ] {
             assert!(NodeUrl::parse(text).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn several_addresses_are_refused_without_showing_a_password() {
+        for text in [
+            "h1:3000,h2:3000",
+            "h1.example,h2.example",
+            "http://h1;h2",
+            "http://me:s3cret@h1:3000,h2:3000",
+            "http://me:s3cret@h1/,http://me:s3cret@h2/",
+        ] {
+            let error = NodeUrl::parse(text).expect_err(text).to_string();
+            let is_clear = error.contains("only one") && !error.contains("s3cret");
+            assert!(is_clear, "{error}");
+        }
+        assert!(NodeUrl::parse("http://me:a,b@h1").is_ok());
     }
 
     /// reqwest divides the connect timeout among addresses. Our other clients rely on that too.

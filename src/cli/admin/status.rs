@@ -510,6 +510,8 @@ fn row((counter, figures): (&CounterStatus, &CounterFigures)) -> [String; 10] {
 /// The coordinator does not answer.
 pub async fn status(args: &StatusArgs) -> Result<bool, ClientError> {
     let client = PublicClient::new(&args.node.url)?.with_key(&args.key.key)?;
+    // A password ends at the last @.
+    let address = args.node.url.rsplit('@').next().unwrap_or_default();
     loop {
         let status = in_time(ClusterStatus::ask(&client)).await;
         if !args.watch {
@@ -525,7 +527,7 @@ pub async fn status(args: &StatusArgs) -> Result<bool, ClientError> {
             (Ok(status), true) => print_json(&status.json()),
             (Ok(status), false) => print_screen(&status.text()),
             (Err(error), true) => print_json(&json!({ "error": error.to_string() })),
-            (Err(error), false) => print_screen(&format!("{}: {error}\n", args.node.url)),
+            (Err(error), false) => print_screen(&format!("{address}: {error}\n")),
         };
         if !written {
             return Ok(false);

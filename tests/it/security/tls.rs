@@ -25,6 +25,18 @@ async fn status(client: &Client, url: &str) -> Result<u16, String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_command_with_the_wrong_scheme_is_told_the_right_one() {
+    let certificate = Certificate::new();
+    let (encrypted, plain) = (start(&certificate), Node::start(&[]));
+    for (node, right, wrong) in [(encrypted, "https", "http"), (plain, "http", "https")] {
+        let url = node.url().replace(right, wrong);
+        let ran = crate::node::run(&["status", "--url", &url]);
+        let advice = format!("begin the URL with {right}://");
+        assert!(ran.stderr.contains(&advice), "{ran:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_certificate_is_replaced_without_a_restart() {
     let mut certificate = Certificate::new();
     let node = start(&certificate);

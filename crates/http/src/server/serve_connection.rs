@@ -13,7 +13,7 @@ use axum::BoxError;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsAcceptor;
@@ -29,6 +29,9 @@ use crate::routing::fast_path::PlainHandler;
 
 /// Maximum size of the buffers of a connection, in bytes. A path with its query may have 64 KiB.
 const BUFFER_BYTES_MAX: usize = 96 * 1024;
+
+/// How long a client may go on sending after a failed TLS handshake.
+const REFUSED_LINGER_MAX: Duration = Duration::from_secs(1);
 
 /// What serves one connection.
 pub(crate) struct Serving<H> {
@@ -127,9 +130,16 @@ impl<H: PlainHandler> Serving<H> {
         bytes: Bytes,
     ) -> Result<(), String> {
         let limit = FIRST_HEAD_TIMEOUT.min(self.idle_timeout);
-        let accepted = timeout(limit, acceptor.accept(bytes)).await;
+        let accepted = timeout(limit, acceptor.accept(bytes).into_fallible()).await;
         let accepted = accepted.map_err(|_| "no TLS handshake in time".to_owned())?;
-        let bytes = accepted.map_err(|error| format!("TLS handshake: {error}"))?;
-        self.run(bytes).await.map_err(|error| error.to_string())
+        match accepted {
+            Ok(bytes) => self.run(bytes).await.map_err(|error| error.to_string()),
+            Err((error, mut bytes)) => {
+                // A client that posts without TLS must get to read the alert, to know its mistake.
+                self.caller.linger();
+                let _ = timeout(REFUSED_LINGER_MAX, bytes.shutdown()).await;
+                Err(format!("TLS handshake: {error}"))
+            }
+        }
     }
 }
