@@ -1,14 +1,15 @@
-//! Backups through a host name that includes coordinators that are not ready.
+//! Backups while a part of the cluster is not ready.
 //!
-//! Invariant: one healthy coordinator is enough, wherever its address is in the list.
+//! Invariant: one healthy coordinator is enough, wherever its address is in the list, and a counter
+//! without its broker is waited for.
 
 use std::fs;
 use std::net::TcpListener;
 
-use headcount_testkit::{ports, process, skipped};
+use headcount_testkit::{ports, process, reaper, skipped, wait};
 
 use crate::cluster::{Cluster, Setup};
-use crate::node::{Ran, items};
+use crate::node::{Ran, headcount, items};
 
 /// Runs a command in a mount namespace in which the name `all-nodes` has these addresses.
 fn run_with_addresses(addresses: &[&str], command: &[&str]) -> Ran {
@@ -57,4 +58,32 @@ async fn a_backup_finds_the_healthy_coordinator_behind_a_name() {
     }
     let streamed = back_up(&[unready, healthy], "-");
     assert!(streamed.status.success(), "{}", streamed.stderr);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_waits_for_the_broker() {
+    let mut cluster = Cluster::start(Setup::new().counters(&["c1"])).await;
+    cluster.post_surely(0, &items("asd", 0, 7)).await;
+    assert_eq!(cluster.exact_count(0, "asd", "").await, 7);
+    cluster.counter("c1").links.down();
+
+    let (url, log) = (cluster.counter("c1").process.url(), cluster.data_dir("log"));
+    let (mut command, output) = (headcount(), fs::File::create(&log).unwrap());
+    command.args(["backup", "--url", &url, "--cluster-secret-file"]);
+    command.arg(cluster.secret());
+    command.arg("--to").arg(cluster.data_dir("backup"));
+    command.stdout(output.try_clone().unwrap()).stderr(output);
+    let mut backup = reaper::spawn(&mut command);
+    let says = |text: &str| {
+        wait::until_blocking(text, || {
+            let said = fs::read_to_string(&log).unwrap();
+            said.contains(text).then_some(()).ok_or(said)
+        });
+    };
+    says("no barrier passed");
+    says("retrying for up to 300s");
+    cluster.counter("c1").links.up();
+    let status = process::wait(&mut backup, wait::TEST_TIMEOUT);
+    assert!(status.is_some_and(|status| status.success()));
+    says("7 items");
 }
