@@ -5,6 +5,7 @@
 
 use std::collections::HashSet;
 use std::fmt::Write;
+use std::path::Path;
 
 use headcount_model::shell_word;
 
@@ -13,6 +14,9 @@ use crate::names::{Found, find, is_named, parts};
 use crate::quote::{listed, shown};
 use crate::rows::Rows;
 use crate::{Quotes, ReadingOptions, path_columns};
+
+/// The most arguments that a suggested command repeats.
+pub(crate) const ARGUMENTS_MAX: usize = 20;
 
 /// For each column flag, substrings of likely column names, the likeliest first.
 const GUESSES: [(&str, &str); 3] = [
@@ -221,7 +225,7 @@ fn column_flags(names: &[String], rows: &Rows<'_>) -> Vec<(&'static str, String)
 /// Builds a command with these column flags. It is a dry run, because the columns are guessed.
 fn command(file: &str, columns: &[(&str, String)], rows: &Rows<'_>) -> String {
     let options = rows.options;
-    let mut text = format!("headcount load {}", quoted(file));
+    let mut text = format!("headcount load {}", files(file, &rows.path.arguments));
     let mut add = |flag: &str, value: &str| {
         let joint = if value.starts_with('-') { '=' } else { ' ' };
         let _ = write!(text, " {flag}{joint}{}", quoted(value));
@@ -264,6 +268,23 @@ fn command(file: &str, columns: &[(&str, String)], rows: &Rows<'_>) -> String {
         text += " --id-from-row";
     }
     text + " --dry-run"
+}
+
+/// The words for `file` and the other arguments of the load. Too many get a placeholder, because a
+/// command with only some would succeed without the rest.
+fn files(file: &str, arguments: &[String]) -> String {
+    if arguments.len() > ARGUMENTS_MAX {
+        return "FILES".to_owned();
+    }
+    let is_other = |other: &&String| !Path::new(other).starts_with(file);
+    let others = arguments.iter().filter(is_other).map(|other| quoted(other));
+    if arguments.len() < 2 {
+        quoted(file)
+    } else if arguments.iter().any(|argument| argument == file) {
+        Vec::from_iter(arguments.iter().map(|argument| quoted(argument))).join(" ")
+    } else {
+        Vec::from_iter([quoted(file)].into_iter().chain(others)).join(" ")
+    }
 }
 
 /// Quotes `text` as one shell word, and replaces control characters.

@@ -49,7 +49,7 @@ pub use folder::{Part, parts};
 pub use options::{
     Encoding, Format, NamedColumn, Options, Quotes, ReadingOptions, parse_delimiter, parse_encoding,
 };
-pub use reader::{read, read_part, survey};
+pub use reader::{read, read_part, read_part_among, survey};
 pub use row_id::{NUMBERED_ROWS_MAX, RowIds};
 pub use survey::Survey;
 pub use time::{TimeFault, TimeFormat, TimeOptions};

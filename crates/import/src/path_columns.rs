@@ -19,6 +19,8 @@ pub(crate) const LOGS: [&str; 3] = ["_delta_log", ".hoodie", "_spark_metadata"];
 pub(crate) struct PathColumns {
     /// The folder or archive as given on the command line; `None` if the file itself was given.
     pub argument: Option<String>,
+    /// The first arguments of the load, which a suggested command must keep.
+    pub arguments: Vec<String>,
     /// The transaction log folder of the file's table, such as `_delta_log`.
     pub log: Option<&'static str>,
     /// Names and values, the outermost folder first.

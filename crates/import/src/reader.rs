@@ -8,6 +8,7 @@ use std::io::{Read, Seek};
 
 use crate::archive::{self, Archive, Member};
 use crate::buffer::Buffer;
+use crate::hint::ARGUMENTS_MAX;
 use crate::json::posted::NOT_JSON;
 use crate::path_columns::PathColumns;
 use crate::rows::Rows;
@@ -39,8 +40,25 @@ pub fn read_part(
     options: &Options,
     sink: Sink<'_>,
 ) -> Result<(), ReadError> {
+    read_part_among(input, part, &[], options, sink)
+}
+
+/// Reads an input as [`read_part`] does. A command that an error suggests names all `arguments` of
+/// the load, so that following it leaves no file out.
+///
+/// # Errors
+/// As for [`read`].
+pub fn read_part_among(
+    input: Input<'_>,
+    part: Option<&Part>,
+    arguments: &[String],
+    options: &Options,
+    sink: Sink<'_>,
+) -> Result<(), ReadError> {
+    let mut path = part.map(|part| part.columns.clone()).unwrap_or_default();
+    path.arguments = arguments.iter().take(ARGUMENTS_MAX + 1).cloned().collect();
     let mut survey = None;
-    let read = read_input(input, part, options, &mut survey, sink);
+    let read = read_input(input, Some(&path), options, &mut survey, sink);
     survey.map_or(read, |survey| Err(ReadError::NeedsFormat(Box::new(survey))))
 }
 
@@ -56,13 +74,19 @@ pub fn survey(
 ) -> Survey {
     let mut survey = Some(survey);
     // The real load meets any error at the same row, and reports it then.
-    let _ = read_input(input, part, options, &mut survey, sink);
+    let _ = read_input(
+        input,
+        part.map(|part| &part.columns),
+        options,
+        &mut survey,
+        sink,
+    );
     survey.unwrap_or_default()
 }
 
 fn read_input(
     input: Input<'_>,
-    part: Option<&Part>,
+    path: Option<&PathColumns>,
     options: &Options,
     survey: &mut Option<Survey>,
     sink: Sink<'_>,
@@ -71,7 +95,7 @@ fn read_input(
     let source = Source {
         name,
         options,
-        path: part.map_or(&none, |part| &part.columns),
+        path: path.unwrap_or(&none),
         is_member: false,
         earlier: Earlier::Unknown,
     };

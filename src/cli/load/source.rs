@@ -7,7 +7,7 @@ use std::cell::RefCell;
 use std::io::IsTerminal;
 use std::sync::atomic::Ordering;
 
-use headcount_import::{Input, ReadError, Survey};
+use headcount_import::{Input, ReadError, Survey, read_part_among};
 use thiserror::Error;
 use tokio::sync::mpsc;
 
@@ -123,7 +123,8 @@ fn read_file(named: &Named, load: &Load, cutter: &RefCell<Cutter<'_>>) -> Result
         bytes: Box::new(Polled::new(file, is_regular, load, &tick)),
         file: is_regular.then_some(file),
     };
-    let read = headcount_import::read_part(input, part, &load.options, &mut |event| {
+    let (arguments, options) = (&load.args.files, &load.options);
+    let read = read_part_among(input, part, arguments, options, &mut |event| {
         if load.target == Target::Voids {
             voids::check(&event, load)?;
         }

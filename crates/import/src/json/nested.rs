@@ -12,6 +12,8 @@ use crate::rows::Rows;
 /// Maximum depth of the objects that are searched.
 const DEPTH_MAX: usize = 4;
 
+const COLLECTIONS: [&str; 6] = ["data", "rows", "items", "records", "results", "events"];
+
 /// A place that may hold rows.
 pub(super) struct Nested {
     /// The dotted path; empty for the object itself.
@@ -50,7 +52,7 @@ fn search(
     rows: &Rows<'_>,
     found: &mut Vec<Nested>,
 ) {
-    if is_keyed(object, depth == 0, rows) {
+    if is_keyed(object, depth == 0 || names_rows(path), rows) {
         let (path, kind) = (path.to_owned(), Kind::Keyed);
         return found.push(Nested { path, kind });
     }
@@ -63,13 +65,24 @@ fn search(
             0 => format!("{name:.200}"),
             _ => format!("{path}.{name:.200}"),
         };
-        if may_be_rows(json, rows) {
+        let is_list = rows.element.is_none()
+            && json.starts_with('[')
+            && names_rows(&name)
+            && json.contains(',');
+        if is_list || may_be_rows(json, rows) {
             let kind = Kind::Array;
             found.push(Nested { path, kind });
         } else if let (Ok(inner), true) = (members(json), depth < DEPTH_MAX) {
             search(&inner, &path, depth + 1, rows, found);
         }
     }
+}
+
+/// Whether a path ends with a usual name of a collection, or with the plural of an id.
+fn names_rows(path: &str) -> bool {
+    let name = path.rsplit('.').next().unwrap_or(path);
+    let is_collection = |usual: &&str| usual.eq_ignore_ascii_case(name);
+    COLLECTIONS.iter().any(is_collection) || name.strip_suffix('s').is_some_and(is_likely_id)
 }
 
 fn is_id(name: &str, rows: &Rows<'_>) -> bool {
@@ -90,9 +103,10 @@ fn may_be_rows(json: &str, rows: &Rows<'_>) -> bool {
 }
 
 /// Whether the members of an object look like rows: numbered objects, or objects that are alike.
-/// `{"user":{"id":1},"org":{"id":2}}` is one row, which its names reveal.
-fn is_keyed(object: &Members<'_>, is_outermost: bool, rows: &Rows<'_>) -> bool {
-    let is_all_objects = is_outermost && object.iter().all(|(_, json)| json.starts_with('{'));
+/// `{"user":{"id":1},"org":{"id":2}}` is one row, which its names reveal. If `may_be_all`, an
+/// object of nothing but objects qualifies when two of them share any field.
+fn is_keyed(object: &Members<'_>, may_be_all: bool, rows: &Rows<'_>) -> bool {
+    let is_all_objects = may_be_all && object.iter().all(|(_, json)| json.starts_with('{'));
     let mut seen = HashSet::new();
     for (name, json) in object.iter().filter(|(_, json)| json.starts_with('{')) {
         let name = String::from_utf8_lossy(name);
@@ -105,7 +119,7 @@ fn is_keyed(object: &Members<'_>, is_outermost: bool, rows: &Rows<'_>) -> bool {
         let inner = paths(&members(json).unwrap_or_default());
         let mut telling = inner
             .into_iter()
-            .filter(|(path, _)| is_key || is_id(path, rows));
+            .filter(|(path, _)| is_key || is_id(path, rows) || is_usual_name(path));
         if telling.any(|(path, _)| !seen.insert(path)) {
             return true;
         }

@@ -125,6 +125,18 @@ fn no_command_is_suggested_for_an_object_with_rows_inside() {
     for (shape, advice) in [
         (r#"{"0":A,"2":B}"#, "array_values()"),
         (r#"{"ann":A,"bob":B,"org":"a"}"#, "array_values()"),
+        (
+            r#"{"job_id":7,"org":"a","ids":[1,3]}"#,
+            r#"the array "ids""#,
+        ),
+        (
+            r#"{"job_id":7,"x":{"org":1},"y":{"org":1}}"#,
+            "array_values()",
+        ),
+        (
+            r#"{"job_id":7,"users":{"x":{"n":1},"y":{"n":1}}}"#,
+            r#""users""#,
+        ),
         (r#"[{"user1":A,"user2":B}]"#, "array_values()"),
         (
             r#"{"job_id":7,"data":{"0":A,"2":B}}"#,
@@ -214,4 +226,16 @@ fn an_empty_array_is_no_dimensions() {
     };
     assert_eq!(with("[ ]"), with("{}"));
     assert_ne!(with("[1]"), with("{}"));
+}
+
+#[test]
+fn a_suggested_command_keeps_all_arguments() {
+    for (count, files) in [(3, "load f0 f1 f2 --id"), (21, "load FILES --id")] {
+        let arguments = Vec::from_iter((0..count).map(|at| format!("f{at}")));
+        let (name, bytes, file) = ("f1", Box::new(&b"user,org\n1,a\n"[..]), None);
+        let input = Input { name, bytes, file };
+        let read = read_part_among(input, None, &arguments, &options(""), &mut |_| Ok(()));
+        let told = read.unwrap_err().to_string();
+        assert!(told.contains(files), "{told}");
+    }
 }
