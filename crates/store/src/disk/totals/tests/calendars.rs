@@ -62,8 +62,8 @@ impl Limit {
         bounds.start..if self.has_to { bounds.end } else { u64::MAX }
     }
 
-    /// Whether a new period has begun. A window with a `to` has moved both its bounds, so after half
-    /// its length the two edges are longer than the window.
+    /// Whether a new period has begun. A window with a `to` has moved both its bounds, so after
+    /// half its length the two edges are longer than the window.
     fn has_begun_anew(&self, before_ms: u64, now_ms: u64) -> bool {
         match self.period {
             Period::Fixed { .. } => self.bounds(before_ms) != self.bounds(now_ms),
