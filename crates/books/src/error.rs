@@ -56,13 +56,14 @@ pub enum Error {
     /// The service has none of the billed meters, and the closing would make periods final.
     #[error(
         "{NO_BILLED_METER}, so no period can become final, and nothing was closed. Check --url. If \
-         the service is right, --refund-missing closes the period anyway"
+         the service is right, --refund-missing closes the period anyway, which cannot be undone"
     )]
     NoBilledMeter,
     /// A period that is closed, but not final, begins before the service's horizon.
     #[error(
         "readings before {horizon} have expired, but their periods are not final in these books, \
-         so nothing was closed. To keep those periods as they were billed, add --final-before {to}"
+         so nothing was closed. To keep those periods as they were billed, which cannot be \
+         undone, add --final-before {to}"
     )]
     OpenPeriodExpired {
         /// The service's horizon.
@@ -89,7 +90,8 @@ pub enum Error {
     #[error(
         "the service lacks what these books have, so nothing was closed. Check --url. After a \
          restore, repeat the posts and voids since its backup. If the service is right, as after \
-         erase --reopen, --refund-missing bills what it has now.\n  {}{}",
+         erase --reopen, --refund-missing bills what it has now, in a closing that cannot be \
+         undone.\n  {}{}",
         .0[..LOSSES_MAX.min(.0.len())].join("\n  "),
         if .0.len() < LOSSES_MAX { "" } else { "\n  and perhaps more" }
     )]

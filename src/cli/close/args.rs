@@ -41,8 +41,8 @@ pub struct CloseArgs {
     #[arg(long = "ignore-meter", value_name = "NAME", value_parser = ignored_meter)]
     pub ignored_meters: Vec<String>,
     /// After this closing, stop adjusting the periods that end on or before DATE. DATE must be the
-    /// end of this or an earlier closing. Expired periods become final unread. This cannot be
-    /// undone.
+    /// end of this or an earlier closing; a date before the first period makes nothing final.
+    /// Expired periods become final unread. This cannot be undone.
     #[arg(long, value_name = "DATE")]
     pub final_before: Option<String>,
     /// Comma-separated dimensions to group sums by, from this period on; '' for none. Defaults to

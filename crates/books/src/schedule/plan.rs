@@ -3,18 +3,20 @@
 //! Invariant: the periods of a folder have neither gaps nor overlaps, and share one zone and one
 //! selection of tenants.
 
-use headcount_calendar::{Asked, Resolution, Schedule, zone};
+use headcount_calendar::zone;
 use headcount_model::DIMENSIONS_MAX;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
+use super::dates::Dates;
 use crate::format::charge::Charge;
 use crate::format::manifest::{Manifest, Period, Tenants, VERSION, VERSION_WITH_STOPS, instant};
 
 /// The maximum number of meters in a period, which is the limit of a list request.
 const METERS_MAX: usize = 256;
-/// Before and after every boundary, in every zone.
-const ALL_TIME: [&str; 2] = ["1969-01-01", "9999-01-01"];
+/// Follows every refusal that suggests `--final-before`.
+const FINAL_RISK: &str =
+    "Making a period final cannot be undone, and its late readings are never billed";
 
 /// The flags of a run. Omitted flags default to the previous closing's values.
 #[derive(Debug, Clone, Default)]
@@ -45,19 +47,6 @@ pub(crate) enum Plan {
     Repeat(usize),
     /// A new closing, without its results and hashes.
     New(Box<Manifest>),
-}
-
-/// Formats `from` or `to` as the service would. The omitted bound defaults to [`ALL_TIME`].
-fn boundary(from: Option<&str>, to: Option<&str>, zone: &TimeZone) -> Result<String, String> {
-    let asked = Asked {
-        from: from.unwrap_or(ALL_TIME[0]),
-        to: Some(to.unwrap_or(ALL_TIME[1])),
-        step: None,
-        zone,
-    };
-    let schedule = Schedule::new_at(Resolution::Millisecond, asked, 0);
-    let schedule = schedule.map_err(|error| format!("--{error}"))?;
-    Ok(schedule.boundaries().swap_remove(to.is_some().into()))
 }
 
 fn deduplicated(names: impl IntoIterator<Item = String>) -> Vec<String> {
@@ -105,11 +94,9 @@ impl Request {
     pub(crate) fn plan(&self, closings: &[&Manifest], now: Timestamp) -> Result<Plan, String> {
         let (zone, tenants) = self.fixed(closings.first().copied())?;
         self.check_stops(closings)?;
-        let to = boundary(None, Some(&self.to), &zone)?;
-        let given = self.from.as_deref();
-        let given = given
-            .map(|from| boundary(Some(from), None, &zone))
-            .transpose()?;
+        let (dates, given) = (Dates::new(&zone, closings), self.from.as_deref());
+        let to = dates.end(&self.to, given)?;
+        let given = given.map(|from| dates.start(from)).transpose()?;
         let repeated =
             (closings.iter()).position(|closing| instant(&closing.period.to) == instant(&to));
         let last = closings.last().map(|closing| &closing.period);
@@ -126,12 +113,13 @@ impl Request {
             (Some(due), _) => due.clone(),
             (None, given) => given.ok_or("the first closing of a folder needs --from")?,
         };
-        let (final_before, previous) = (self.newly_final(closings, &to, &zone)?, closings.last());
+        let final_before = self.newly_final(closings, [&from, &to], &dates)?;
+        let previous = closings.last();
         if let Some(at) = repeated {
             let refusal = |date| {
                 format!(
                     "the closing that ends at {to} exists already, and cannot make the periods \
-                     before {date} final; give --final-before to the next closing"
+                     before {date} final; give --final-before to the next closing. {FINAL_RISK}"
                 )
             };
             return final_before.map(refusal).map_or(Ok(Plan::Repeat(at)), Err);
@@ -176,29 +164,40 @@ impl Request {
         Ok(())
     }
 
-    /// The boundary of `--final-before`, unless its periods are final already.
+    /// The boundary of `--final-before`, unless no period is before it, or all those are final.
     fn newly_final(
         &self,
         closings: &[&Manifest],
-        to: &str,
-        zone: &TimeZone,
+        [from, to]: [&str; 2],
+        dates: &Dates<'_>,
     ) -> Result<Option<String>, String> {
         let Some(given) = &self.final_before else {
             return Ok(None);
         };
-        let date = boundary(None, Some(given), zone);
+        let date = dates.end(given, None);
         let date = date.map_err(|why| why.replacen("--to", "--final-before", 1))?;
-        let ends = closings
-            .iter()
-            .map(|closing| &*closing.period.to)
-            .chain([to]);
-        let mut ends = ends.filter(|end| instant(end) <= instant(to).min(instant(&date)));
-        let nearest = ends.next_back();
-        if nearest.map(instant) != Some(instant(&date)) {
-            let example = nearest.unwrap_or(to);
+        let start = closings.first().map_or(from, |first| &first.period.from);
+        if instant(&date) <= instant(start) {
+            // A job that keeps a year open gives such dates throughout the books' first year.
+            return Ok(None);
+        } else if instant(&date) > instant(to) {
             return Err(format!(
-                "--final-before is {date}, but must be the end of this or an earlier closing, such \
-                 as {example}"
+                "--final-before is {date}, but must be the end of this or an earlier closing, and \
+                 this one ends before it; check the date. {FINAL_RISK}"
+            ));
+        }
+        let ends = closings.iter().map(|closing| &*closing.period.to);
+        let mut ends = ends.chain([to]);
+        // The example is never later than the date, so it makes no more final than was asked for.
+        let nearest = ends.rfind(|end| instant(end) <= instant(&date).min(instant(to)));
+        if nearest.map(instant) != Some(instant(&date)) {
+            let remedy = match nearest {
+                Some(end) => format!("such as {end}"),
+                None => "and none ends that early; omit the flag".to_owned(),
+            };
+            return Err(format!(
+                "--final-before is {date}, but must be the end of this or an earlier closing, \
+                 {remedy}. {FINAL_RISK}"
             ));
         }
         Ok(closings
@@ -295,6 +294,23 @@ mod tests {
     }
 
     #[test]
+    fn a_date_up_to_the_start_of_the_books_makes_nothing_final() {
+        for date in ["2024-06-01", "2025-04-17", "2025-05-01"] {
+            let planned = plan(|flags| flags.final_before = Some(date.into()));
+            assert_eq!(planned, plan(|_| {}), "{date}");
+        }
+    }
+
+    #[test]
+    fn a_refused_date_never_gets_the_advice_to_make_this_closing_final() {
+        for date in ["2025-05-15", "2025-06-15", "2052-06-01"] {
+            let error = plan(|flags| flags.final_before = Some(date.into())).expect_err(date);
+            assert!(error.ends_with(FINAL_RISK), "{error}");
+            assert!(!error.contains("2025-07-01"), "{error}");
+        }
+    }
+
+    #[test]
     fn gaps_overlaps_and_other_parameters_are_refused() {
         let refused = |change: fn(&mut Request), start: &str| {
             let error = plan(change).expect_err(start);
@@ -310,7 +326,7 @@ mod tests {
             "--final-before must be",
         );
         refused(
-            |flags| flags.final_before = Some("2025-05-01".into()),
+            |flags| flags.final_before = Some("2025-05-02".into()),
             "--final-before is",
         );
         refused(

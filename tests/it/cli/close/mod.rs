@@ -4,6 +4,7 @@
 //! they were.
 
 mod crowded;
+mod dates;
 mod example;
 mod expiry;
 mod model;
