@@ -6,6 +6,7 @@ import os
 import random
 import re
 import shutil
+import struct
 import subprocess
 from collections import Counter
 from datetime import date, datetime, time, timedelta
@@ -90,6 +91,36 @@ def test_peaks_are_billed_in_each_period_whose_plan_prices_them(shop):
         shop.post(day, gb, meter="gb")
     lines = shop.bill("2025-02-20", "acme,2025-01-01,UTC,,pro", "acme,2025-01-10,UTC,,Pro", "acme,2025-01-20,UTC,,")
     assert amounts(lines, "gb:max", "period") == ["2025-01-01 5.00", "2025-01-10 3.00"]
+
+
+@pytest.mark.parametrize(
+    ("zone", "pythons_rules", "day"),
+    [
+        # Only Python, and then only Headcount, skips the midnight at which the plan changes.
+        ("America/Asuncion", "<-04>4<-03>,M10.1.0/0,M3.4.0/0", "2025-10-05"),
+        ("Africa/Cairo", "EET-2", "2023-04-28"),
+        # Python's midnight is an hour after Headcount's.
+        ("Asia/Amman", "EET-2", "2025-02-05"),
+    ],
+)
+def test_other_zone_data_in_python_changes_no_line_and_no_final_period(service, tmp_path, zone, pythons_rules, day):
+    # A TZif file without transitions, whose footer has the rules.
+    block = b"TZif2" + bytes(15) + struct.pack(">6l", 0, 0, 0, 0, 1, 4) + bytes(6) + b"UTC\0"
+    rules = tmp_path / "zones" / zone
+    rules.parent.mkdir(parents=True)
+    rules.write_bytes(block * 2 + f"\n{pythons_rules}\n".encode())
+    shop = Shop(service, tmp_path)
+    shop.options["env"]["PYTHONTZPATH"] = str(tmp_path / "zones")
+    change = date.fromisoformat(day)
+    start, end = (change.replace(month=change.month + months) for months in (-1, 1))
+    shop.post(str(change + DAY), 11_000, user="ann")
+    rows = [f"acme,{start},{zone},,standard", f"acme,{change},{zone},,pro"]
+    shop.bill(change, *rows)
+    lines = shop.bill(end, *rows, final_before=change)
+    assert amounts(lines, "fee", "invoice") == [f"{change} 20.00", f"{end} 100.00"]
+    assert amounts(lines, "tokens", "period") == [f"{change} 4.00"]
+    last = max(shop.home.glob("books/tenant-acme/*/closing.json"))
+    assert json.loads(last.read_text())["final_before"].startswith(day)
 
 
 def test_a_meter_that_never_had_a_price_is_refused(shop):

@@ -93,8 +93,9 @@ def main() -> None:
     parser.add_argument("subscriptions", type=Path, help="CSV with tenant, start, tz, cancelled and optionally plan")
     parser.add_argument("books", type=Path, help="directory with a folder for each tenant")
     parser.add_argument("--today", type=date.fromisoformat, help="close only the periods that end by this date")
-    parser.add_argument("--final-before", type=timestamp, help="stop adjusting the periods that start before this date")
-    parser.add_argument("--delete-final-entries", action="store_true", help="delete the readings of final closings")
+    final_help = "stop adjusting the periods that start before this date; this cannot be undone"
+    parser.add_argument("--final-before", type=timestamp, help=final_help)
+    parser.add_argument("--delete-final-entries", action="store_true", help="delete final closings' readings for good")
     args = parser.parse_args()
     if args.final_before and args.final_before.date() > (args.today or date.today()):
         parser.error("--final-before is in the future, and would make every period final")

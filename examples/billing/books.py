@@ -41,10 +41,13 @@ def timestamp(text: str) -> datetime:
 def final_flags(boundaries: list[str], before: datetime, zone: tzinfo) -> list[str]:
     """Makes each period final that starts before `before`, because an expiry at that time would cut into it."""
 
-    def zoned(time: datetime) -> datetime:
-        return time if time.tzinfo else time.replace(tzinfo=zone)
+    def is_before(start: datetime) -> bool:
+        if not before.tzinfo:
+            # Python's zone data may put this local time an hour after the books' boundary of the same day.
+            return start.replace(tzinfo=None) < before
+        return (start if start.tzinfo else start.replace(tzinfo=zone)) < before
 
-    ends = [end for start, end in zip(boundaries, boundaries[1:]) if zoned(timestamp(start)) < zoned(before)]
+    ends = [end for start, end in zip(boundaries, boundaries[1:]) if is_before(timestamp(start))]
     return [f"--final-before={ends[-1]}"] if ends else []
 
 
@@ -115,7 +118,8 @@ class Books:
 
     def billed(self, closings: list[Closing]) -> Billed:
         fees = [line for lines in self.read_issued().values() for line in lines if line["item"] == "fee"]
-        return Billed({local(closing.end) for closing in closings}, {date.fromisoformat(fee["period"]) for fee in fees})
+        ends = {local(closing.end): timestamp(closing.end) for closing in closings}
+        return Billed(ends, {date.fromisoformat(fee["period"]) for fee in fees})
 
     def delete_final_entries(self) -> None:
         """Entries hold the ids and dimensions of readings. Later closings need only the entries of open periods."""

@@ -86,7 +86,7 @@ def fees(closing: Closing, months: list[Month]) -> Iterator[Charge]:
 
 def plans_until(months: list[Month], start: str) -> list[Plan]:
     """The plans of the months so far. The last one prices the period that has this start."""
-    return [month.plan for month in months if month.start <= local(start)]
+    return [month.plan for month in months if month.start.date() <= local(start).date()]
 
 
 def describe(group: Iterable[tuple[str, Optional[str]]]) -> str:

@@ -2,7 +2,7 @@
 
 import calendar
 import itertools
-from collections.abc import Container, Iterator
+from collections.abc import Container, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import date, datetime, time, timedelta, timezone
 from zoneinfo import ZoneInfo
@@ -12,6 +12,8 @@ from subscriptions import Subscription
 
 # A payment provider may record the end of a subscription this long after the renewal.
 PROVIDER_DELAY = timedelta(minutes=1)
+# Headcount may have closed a month with zone data that is this much older than Python's.
+FORMER_RULES_DAYS = 12 * 366
 
 
 @dataclass(frozen=True)
@@ -26,9 +28,9 @@ class Month:
 
 @dataclass(frozen=True)
 class Billed:
-    """What the books have fixed: the local end of each closing, and the first day of each issued fee."""
+    """What the books have fixed: the end of each closing by its local time, and the first day of each issued fee."""
 
-    closing_ends: Container[datetime]
+    closing_ends: Mapping[datetime, datetime]
     fee_days: Container[date]
 
 
@@ -38,9 +40,23 @@ def anniversary(start: date, months: int, renewal_day: int) -> date:
     return date(year, month + 1, min(renewal_day, calendar.monthrange(year, month + 1)[1]))
 
 
-def start_of_day(day: date, zone: ZoneInfo) -> datetime:
+def start_by_rules(day: date, zone: ZoneInfo) -> datetime:
     """Midnight, or 01:00 where summer time skips midnight."""
     return datetime.combine(day, time(), zone).astimezone(timezone.utc).astimezone(zone).replace(tzinfo=None)
+
+
+def start_of_day(day: date, zone: ZoneInfo, billed: Billed) -> datetime:
+    """The books decide, because Headcount's zone data and Python's may disagree on whether a midnight is skipped."""
+    midnight, one = datetime.combine(day, time()), datetime.combine(day, time(1))
+    if midnight in billed.closing_ends:
+        return midnight
+    if one in billed.closing_ends:
+        # A manual closing can end at 01:00 too, so the zone must give a reason.
+        is_pythons_midnight = billed.closing_ends[one] == midnight.replace(tzinfo=zone).astimezone(timezone.utc)
+        earlier_days = (day - timedelta(days) for days in range(FORMER_RULES_DAYS))
+        if is_pythons_midnight or any(start_by_rules(earlier, zone).hour == 1 for earlier in earlier_days):
+            return one
+    return start_by_rules(day, zone)
 
 
 def is_subscribed(row: Subscription, renewal: date) -> bool:
@@ -70,7 +86,7 @@ def renewal_days(history: list[Subscription]) -> Iterator[int]:
 def first_day(row: Subscription, number: int, renewal_day: int, billed: Billed) -> date:
     """Books of Headcount 0.7 renewed on the row's own day. Moving such a renewal would add a period of a day or so."""
     own_day = anniversary(row.start, number, row.start.day)
-    is_fixed = own_day in billed.fee_days or start_of_day(own_day, row.zone) in billed.closing_ends
+    is_fixed = own_day in billed.fee_days or start_of_day(own_day, row.zone, billed) in billed.closing_ends
     return own_day if is_fixed else anniversary(row.start, number, renewal_day)
 
 
@@ -82,7 +98,7 @@ def billing_months(history: list[Subscription], until: date, billed: Billed) -> 
             day = first_day(row, number, renewal_day, billed)
             if day >= end or day > until:
                 break
-            start, renewal = start_of_day(day, row.zone), anniversary(row.start, number, renewal_day)
+            start, renewal = start_of_day(day, row.zone, billed), anniversary(row.start, number, renewal_day)
             is_due = renewal < end and is_subscribed(row, renewal)
             # A cancellation before the month's start is an edit of the past, which `Books.issue` must notice.
             is_kept = day in billed.fee_days and (row.cancelled is None or start < row.cancelled)
