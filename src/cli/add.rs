@@ -131,7 +131,7 @@ fn amount_warning(ids: &[String]) -> Option<String> {
     })?;
     Some(format!(
         "{amount:?} is an id here, not an amount, so this counts {}. Send amounts with `headcount \
-         load --readings` or `headcount spend`; `headcount void` takes an id back",
+         load --readings` or `headcount spend`; `headcount void` takes an id back for good",
         counted(ids.len(), "id")
     ))
 }

@@ -104,7 +104,8 @@ const ESCAPED: &str = "is read with its apostrophe, which a CSV export may have 
     spreadsheets from computing the cell; it then differs from the original. To load or void an \
     export, write it with --format ndjson";
 const SUM_OF_ROWS: &str = "in the last row is the sum of the rows above, and counts like any \
-    other amount. If the row is their total, remove it from the file, and void it if it was loaded";
+    other amount. If the row is their total, remove it from the file, and void it if it was \
+    loaded, which cannot be undone";
 const QUOTED_ROWS: &str = "is one quoted field, but its lines look like rows; if they are, remove \
     the stray quote and load the file again";
 const GARBLED: &str = "looks like UTF-8 that --encoding garbles; omit the flag for this file";

@@ -54,7 +54,8 @@ impl Doubt {
         let what = match self {
             Self::NoItems => "had no items: check its name",
             Self::OnlyReadings => {
-                "has only readings, which this leaves as they are: void them with --readings"
+                "has only readings, which this leaves as they are: void them with --readings, \
+                 which cannot be undone"
             }
             Self::NoReadings => "had no readings: check its name, or omit --readings for items",
             Self::NoRetainedReadings => {

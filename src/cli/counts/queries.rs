@@ -199,7 +199,7 @@ fn unfinished_expiry(partitions: &[Recount]) -> Option<String> {
     horizons().any(|horizon| horizon < greatest).then(|| {
         format!(
             "an expiry has reached only some partitions; once the service runs, finish it with \
-             `headcount expire --before {}`",
+             `headcount expire --before {}`, which cannot be undone",
             UtcTime(greatest.ms())
         )
     })

@@ -61,7 +61,7 @@ const DOUBTED_TENANTS_MAX: usize = 10;
 
 const CHANGED_ROWS: &str = "with --id-from-row, --revision corrects only rows whose cells \
     are unchanged, as after a wrong flag. A changed row has a new id and counts beside the old \
-    one: void that with headcount void --readings --id-from-row";
+    one: void that with headcount void --readings --id-from-row, which cannot be undone";
 
 /// The reason why not every item was loaded.
 #[derive(Debug, Error)]

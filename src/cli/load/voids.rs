@@ -10,7 +10,8 @@ use super::files::Named;
 use super::survey::read_ahead;
 
 const ARE_READINGS: &str = "the rows look like readings, but this would void the items and events \
-    with the same ids; add --readings. If you do mean items, name their ids with --id-column";
+    with the same ids; add --readings. If you do mean items, name their ids with --id-column. A \
+    void cannot be undone";
 
 const HAS_TIMES: &str = "the rows have times, but a void has none: each id leaves every period, \
     also earlier and later ones, and can never count again";

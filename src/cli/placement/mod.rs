@@ -142,7 +142,9 @@ async fn apply(
         }
         let objection = Listed::new(&listed).objection(&Plan::of(before), change, options.gone);
         if let Some(why) = objection {
-            return Err(refused(format!("{why}; --force does it anyway")));
+            return Err(refused(format!(
+                "{why}; --force does it anyway, and may lose data for good"
+            )));
         }
     }
     if (is_new || options.gone) && !confirm(&consequences(&next, gone), options.yes) {

@@ -196,7 +196,8 @@ impl<'l> Listed<'l> {
         match (leaves, own.any(|replica| self.answers(replica)), is_gone) {
             (Some(name), true, true) => Some(format!("{name} runs: leave out --gone, or stop it")),
             (Some(name), false, false) => Some(format!(
-                "{name} does not answer: start it, or add --gone if it will not come back"
+                "{name} does not answer: start it, or add --gone if it will not come back, \
+                 which gives up its data for good"
             )),
             _ => {
                 let why = self.not_complete(plan, leaves)?;

@@ -104,7 +104,7 @@ pub enum EraseError {
     /// A cluster was asked to reopen names.
     #[error(
         "nothing was erased: a cluster cannot reopen a name. Void the wrong ids, or erase without \
-         --reopen and use a new name"
+         --reopen and use a new name; neither can be undone"
     )]
     InCluster,
     /// The erasure of this tenant was not acknowledged.

@@ -91,7 +91,7 @@ pub enum VoidError {
     #[error(
         "there is no file {0:?}; nothing was voided. To void ids, write `headcount void TENANT \
          ID...`, or --tenant TENANT --id ID if a name looks like a file. To void a file's ids for \
-         one tenant, write --tenant TENANT FILE"
+         one tenant, write --tenant TENANT FILE. A void cannot be undone"
     )]
     NoFile(String),
     /// All arguments exist, but the first is a folder, and they could be a tenant and its ids.

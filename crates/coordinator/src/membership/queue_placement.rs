@@ -136,7 +136,8 @@ impl QueuePlacement {
         format!(
             "{} of {} members of {} answer, which is no majority: the queue neither accepts nor \
              delivers messages. Start {missing} again. Only if that is impossible because the disk \
-             is lost, run: headcount remake-queue --prefix {prefix} --name {counter}",
+             is lost, delete the queue's messages for good with: \
+             headcount remake-queue --prefix {prefix} --name {counter}",
             self.online.len(),
             self.members.len(),
             self.queue

@@ -254,7 +254,7 @@ impl fmt::Display for StillIncomplete {
         write!(
             f,
             "{why}. It ingests a snapshot of a complete counter; if none is left, run accept-loss \
-             again"
+             again, which cannot be undone"
         )
     }
 }

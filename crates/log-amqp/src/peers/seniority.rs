@@ -50,7 +50,7 @@ fn bypassed_at(coordinator: &Announcement, replica: &str) -> Option<String> {
     };
     Some(format!(
         "the queue of {former}, which is leaving, may have batches that {replica} never got. Let \
-         {former} read it, or give it up with headcount remove-counter"
+         {former} read it, or give it up for good with headcount remove-counter"
     ))
 }
 

@@ -33,7 +33,8 @@ const LISTEN_MAX: Duration = Duration::from_secs(45);
 const FOUNDED_INTERVAL: Duration = Duration::from_millis(500);
 
 const UNHEARD: &str = "this restored counter waits for its cluster, to check that the backup is of \
-                       it: start the other nodes, or this one with --adopt to skip the check";
+                       it: start the other nodes, or this one with --adopt to skip the check, \
+                       which cannot be undone";
 
 impl ConsumerSession {
     /// The store's status for the startup protocol. A restored store counts as adopted until its
@@ -127,7 +128,8 @@ impl ConsumerSession {
         let listened = peer_wait::listen(&self.options, &self.name, &mut self.nodes);
         if timeout(LISTEN_MAX, listened).await.is_err() {
             let why = "this restored counter hears no node, so it can't check its service; \
-                       end the broker's alarm, or start with --adopt to empty the queue unchecked";
+                       end the broker's alarm, or start with --adopt to empty the queue unchecked, \
+                       which cannot be undone";
             return if is_forced && facts.started {
                 Ok(false)
             } else {
@@ -182,7 +184,8 @@ impl ConsumerSession {
             HistoryVerdict::Harmless => Ok(()),
             HistoryVerdict::Unknown(why) => Err(BrokerError::undone(format!(
                 "this restored counter waits for its cluster, to check what the backup would \
-                 change: {why}. Start the other nodes, or this one with --adopt to skip the check"
+                 change: {why}. Start the other nodes, or this one with --adopt to skip the \
+                 check, which cannot be undone"
             ))
             .into()),
             HistoryVerdict::Harmful(what) => {
