@@ -7,7 +7,7 @@ umask 022
 program=$1 version=$2 trial=${3-} checkout=$PWD
 stage=$TARGET/xtask/dist
 out=$stage/out
-if [ "$("$program" -V)" != "headcount $version" ]; then
+if [ "$("$program" --version)" != "headcount $version" ]; then
     echo "$program is not headcount $version; build it from this checkout" >&2
     exit 1
 fi

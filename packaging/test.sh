@@ -71,7 +71,7 @@ python_client() {
     echo "Python client from $1: counted"
 }
 python_client wheel ./headcount-*.whl
-python_client sdist "./$(headcount -V | tr ' ' -).tar.gz"
+python_client sdist "./$(headcount --version | tr ' ' -).tar.gz"
 python_client git "git+file://$checkout#subdirectory=clients/python"
 
 echo '{}' >package.json

@@ -155,7 +155,7 @@ jobs:
         run: |
           version=${GITHUB_REF_NAME#v}
           docker build --tag "headcount:$version" .
-          test "$(docker run --rm "headcount:$version" -V)" = "headcount $version"
+          test "$(docker run --rm "headcount:$version" --version)" = "headcount $version"
           docker save --output headcount-image.tar "headcount:$version"
           sha256sum headcount-image.tar >SHA256SUMS
       - uses: actions/upload-artifact@v6

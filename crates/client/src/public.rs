@@ -196,6 +196,9 @@ pub struct Nodes {
     /// When and from whom the holder took the lock, for a minute after a move.
     #[serde(default)]
     pub spend_lock_moved: Option<String>,
+    /// The version of the node's time zone data. Release 0.9 does not report it.
+    #[serde(default)]
+    pub tzdata: Option<String>,
     /// Why a cluster's spends cannot be decided, during an outage.
     #[serde(default)]
     pub why_not_spends: Option<String>,

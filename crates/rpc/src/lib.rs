@@ -247,7 +247,7 @@ pub struct Status {
     pub last_applied: Option<(String, u64)>,
     /// Ranges of sequences known to be missing.
     pub holes: u64,
-    /// Age of the last applied batch when it was applied, in milliseconds.
+    /// How long the last applied batch waited at the counter, in milliseconds.
     pub lag_ms: u64,
     /// Batches that were redelivered, in this incarnation.
     pub redeliveries: u64,

@@ -66,6 +66,8 @@ struct ClusterStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     spend_lock_moved: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    tzdata: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     why_not_spends: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     slow_spends: Option<String>,
@@ -145,6 +147,7 @@ impl ClusterStatus {
             older_format: nodes.older_format,
             spend_lock: nodes.spend_lock,
             spend_lock_moved: nodes.spend_lock_moved,
+            tzdata: nodes.tzdata,
             why_not_spends: nodes.why_not_spends,
             slow_spends: nodes.slow_spends,
             expired_before: nodes.expired_before,
@@ -223,6 +226,9 @@ impl ClusterStatus {
             let _ = writeln!(text, "keeps and lists the ids of readings: not yet. {why}");
         }
         self.write_spends(&mut text);
+        if let Some(version) = &self.tzdata {
+            let _ = writeln!(text, "time zones: tzdata {version}");
+        }
         if let Some(horizon) = &self.expired_before {
             let _ = writeln!(text, "readings expired before: {horizon}");
         }
@@ -563,6 +569,7 @@ mod tests {
             older_format: None,
             spend_lock: None,
             spend_lock_moved: Some("3 s ago".into()),
+            tzdata: None,
             slow_spends: None,
             why_not_spends: None,
             expired_before: None,

@@ -285,7 +285,7 @@ fn describe(cluster: &Cluster, counters: usize, left_out: Vec<(Kind, String)>) -
     Start {
         command: told("HEADCOUNT_TORTURE_COMMAND"),
         commit: told("HEADCOUNT_TORTURE_COMMIT"),
-        headcount: run_headcount(&["-V"]).stdout.trim().to_owned(),
+        headcount: run_headcount(&["--version"]).stdout.trim().to_owned(),
         rabbitmq: node.eval("rabbit_misc:version()"),
         erlang: node.eval("erlang:system_info(otp_release)"),
         broker_nodes: cluster.broker.nodes().len(),

@@ -218,6 +218,7 @@ fn other_commands_name_the_horizon() {
     let node = filled();
     let url = node.url();
     assert!(!output(url, "status").contains("expired"));
+    assert!(output(url, "status").contains("time zones: tzdata 20"));
     output(url, &format!("{EXPIRE} --yes"));
     assert!(output(url, "status").contains(&format!("readings expired before: {JUNE}")));
     for command in ["status --json", "readings --json"] {
