@@ -5,7 +5,7 @@
 //! new midnight, and bill every peak and seat again. An instant always means itself.
 
 use headcount_calendar::{Asked, Resolution, Schedule};
-use jiff::civil::DateTime;
+use jiff::civil::{DateTime, Time};
 use jiff::tz::{Offset, TimeZone};
 use jiff::{SignedDuration, Span, Timestamp};
 
@@ -42,7 +42,6 @@ impl<'a> Dates<'a> {
     /// The boundary that the end of a period names. `from` is the text of the period's start.
     pub(super) fn end(&self, text: &str, from: Option<&str>) -> Result<String, String> {
         let current = written(None, Some(text), self.zone)?;
-        let from = from.filter(|from| local_time(from).is_none());
         let from = from.and_then(|from| written(Some(from), None, self.zone).ok());
         let earlier = self.earlier_meaning(text, &current, from.as_deref().map(instant));
         Ok(earlier.unwrap_or(current))
@@ -51,8 +50,8 @@ impl<'a> Dates<'a> {
     /// The boundary that `text` meant under other rules, unless its `current` meaning is one too.
     ///
     /// A boundary usually shows the local time for which it was made. It does not if that time was
-    /// skipped, or was given as an instant. The zone's history then decides, except for an instant
-    /// that the caller gave as the period's `start`, which cannot also be meant as its end.
+    /// skipped, or was given as an instant. For a midnight, the zone's history then decides. An
+    /// hourly job has real boundaries an hour apart, and the period's `start` is never its end.
     fn earlier_meaning(
         &self,
         text: &str,
@@ -66,7 +65,10 @@ impl<'a> Dates<'a> {
             self.boundaries.iter().find(shows_local)
         };
         let inferred = || {
-            let former = former_instants(local, self.zone).into_iter();
+            let is_bare_date = !text.contains(':') && local.time() == Time::midnight();
+            let former = is_bare_date
+                .then(|| former_instants(local, self.zone))?
+                .into_iter();
             former.filter(|time| Some(*time) != start).find_map(at)
         };
         let found = at(instant(current)).or_else(shown).or_else(inferred);
@@ -168,6 +170,8 @@ mod tests {
             (&[old][..], new, None),
             (&[old, new], "2024-04-01", None),
             (&[by_hand], "2024-04-01", Some(by_hand)),
+            (&[by_hand], "2024-04-01", Some("2024-03-31 23:00")),
+            (&[by_hand], "2024-04-01 00:00", None),
         ] {
             assert_eq!(end("Asia/Almaty", boundaries, text, from), instant(new));
         }
