@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -75,9 +75,9 @@ struct Run<'a> {
     /// Lists no partitions if the node runs an earlier release.
     plan: BackupPlan,
     division: Option<Division>,
-    /// Whether this attempt has begun a transfer, or follows an interrupted one. A store that is
-    /// not ready is then most likely recovering from an outage.
-    has_begun: AtomicBool,
+    /// Whether this attempt follows an interrupted one. A store that is not ready is then most
+    /// likely recovering from an outage.
+    is_retry: bool,
     /// The worst cause for which a partition has failed.
     cause: Mutex<Cause>,
 }
@@ -94,8 +94,8 @@ pub(crate) enum Cause {
 
 impl Cause {
     /// The cause of a service without a complete replica, which is normal after an outage.
-    fn of_unready(has_begun: bool) -> Self {
-        if has_begun {
+    fn of_unready(is_retry: bool) -> Self {
+        if is_retry {
             Self::Outage
         } else {
             Self::Lasting
@@ -110,10 +110,10 @@ struct Stop {
 }
 
 impl Stop {
-    fn of_request(failure: BackupFailure, has_begun: bool) -> Self {
+    fn of_request(failure: BackupFailure, is_retry: bool) -> Self {
         let cause = match failure.obstacle {
             BackupObstacle::Outage => Cause::Outage,
-            BackupObstacle::Unready => Cause::of_unready(has_begun),
+            BackupObstacle::Unready => Cause::of_unready(is_retry),
             _ => Cause::Lasting,
         };
         let error = failure.error.into();
@@ -202,7 +202,7 @@ impl<'a> Run<'a> {
             recounting: tokio::sync::Mutex::default(),
             plan,
             division,
-            has_begun: AtomicBool::new(is_retry),
+            is_retry,
             cause: Mutex::new(Cause::Outage),
         })
     }
@@ -249,13 +249,7 @@ impl<'a> Run<'a> {
             .bytes_per_s
             .div_ceil(self.at_once.load(Ordering::Relaxed));
         let parts = receive(source.url, self.secret, &request, bytes_per_s).await;
-        let parts = parts.map_err(|failure| Stop::of_request(failure, self.has_begun()))?;
-        self.has_begun.store(true, Ordering::Relaxed);
-        Ok(parts)
-    }
-
-    fn has_begun(&self) -> bool {
-        self.has_begun.load(Ordering::Relaxed)
+        parts.map_err(|failure| Stop::of_request(failure, self.is_retry))
     }
 
     /// The service's reopening count, if the service reports one and has several partitions.
@@ -264,7 +258,7 @@ impl<'a> Run<'a> {
             return Ok(None);
         }
         let plan = BackupClient::new(self.url, self.secret).plan().await;
-        let plan = plan.map_err(|failure| Stop::of_request(failure, self.has_begun()))?;
+        let plan = plan.map_err(|failure| Stop::of_request(failure, self.is_retry))?;
         Ok(plan.and_then(|plan| plan.reopenings))
     }
 
@@ -324,7 +318,7 @@ impl<'a> Run<'a> {
             );
             return Err(Stop {
                 error: unusable(self.url, why),
-                cause: Cause::of_unready(self.has_begun()),
+                cause: Cause::of_unready(self.is_retry),
             });
         }
         let _lock = set::open(set, of)?;
@@ -423,7 +417,7 @@ impl<'a> Run<'a> {
         };
         let (mut replicas, mut errors) = (self.replicas(part.0), Vec::new());
         if replicas.is_empty() {
-            self.note_failure(Cause::of_unready(self.has_begun()));
+            self.note_failure(Cause::of_unready(self.is_retry));
             return Err(failed(
                 &"no replica is complete; headcount status tells why",
             ));
@@ -437,21 +431,18 @@ impl<'a> Run<'a> {
                 .as_ref()
                 .is_none_or(|label| label.counter != replica.counter)
         });
-        let (mut is_fork, mut cause) = (false, None);
+        let (mut is_fork, mut cause) = (false, Cause::Outage);
         for replica in replicas {
             match self.replica(replica, set, part, progress).await {
                 Ok(received) => return Ok(received),
                 Err(Stop { error, cause: own }) => {
                     is_fork |= matches!(error, CopyError::Backup(BackupError::Forked { .. }));
-                    // One replica is enough, so waiting may help although another refuses for good.
-                    if own != Cause::Lasting || !matches!(error, CopyError::Client(_)) {
-                        cause = cause.max(Some(own));
-                    }
+                    cause = cause.max(own);
                     errors.push(format!("{}: {error}", replica.counter));
                 }
             }
         }
-        self.note_failure(cause.unwrap_or(Cause::Lasting));
+        self.note_failure(cause);
         Err(Failure {
             is_fork,
             ..failed(&errors.join("; "))
