@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use headcount_model::{Epoch, Sequence};
 use headcount_rpc::Status;
 
 /// Lag at which a warning is logged. The alert `HeadcountCounterLagging` has the same threshold.
@@ -119,9 +120,59 @@ impl LagClock {
     }
 }
 
+/// When this coordinator's batches were confirmed. The length of a queue omits the batches that are
+/// on their way to its counter, so only these times show a slow network.
+#[derive(Debug, Default)]
+pub(crate) struct OwnBatches {
+    /// The coordinator's epoch, as a status spells it.
+    epoch: String,
+    /// When each last confirmed sequence was first seen, oldest first.
+    confirmed: Vec<(Sequence, Instant)>,
+}
+
+impl OwnBatches {
+    pub(crate) fn note(&mut self, epoch: Epoch, confirmed: Sequence, now: Instant) {
+        if confirmed <= self.confirmed.last().map_or(0, |(last, _)| *last) {
+            return;
+        }
+        if self.confirmed.len() >= TAILS_MAX {
+            self.confirmed = self.confirmed.iter().copied().step_by(2).collect();
+        }
+        self.epoch = epoch.to_string();
+        self.confirmed.push((confirmed, now));
+    }
+
+    /// How long a batch that the counter lacks has been confirmed, at least. 0 if the counter last
+    /// applied another coordinator's batch.
+    pub(crate) fn lag_ms(&self, status: &Status, now: Instant) -> u64 {
+        let own = (status.last_applied.as_ref()).filter(|(epoch, _)| *epoch == self.epoch);
+        let lacking = own.and_then(|(_, applied)| {
+            (self.confirmed.iter()).find(|(sequence, _)| sequence > applied)
+        });
+        lacking.map_or(0, |(_, at)| now.duration_since(*at).as_millis() as u64)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_counter_lags_by_the_age_of_the_oldest_own_batch_that_it_lacks() {
+        let (mut own, start) = (OwnBatches::default(), Instant::now());
+        let after = |seconds| start + Duration::from_secs(seconds);
+        for (seconds, confirmed) in [(0, 10), (1, 20), (2, 20)] {
+            own.note(Epoch(1), confirmed, after(seconds));
+        }
+        let lags = [(1, 9), (1, 10), (1, 20), (2, 9)].map(|(epoch, sequence)| {
+            let status = Status {
+                last_applied: Some((Epoch(epoch).to_string(), sequence)),
+                ..Status::default()
+            };
+            own.lag_ms(&status, after(9))
+        });
+        assert_eq!(lags, [9_000, 8_000, 0, 0]);
+    }
 
     #[test]
     fn the_lag_grows_while_batches_wait_and_none_is_applied() {

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::busy::LateCounter;
 use super::erased::KnownErased;
-use super::lag::{LagChange, LagClock};
+use super::lag::{LagChange, LagClock, OwnBatches};
 use super::member::{Member, NoStatus};
 use super::neighbours::Neighbours;
 use super::queue_placement::QueuePlacement;
@@ -124,6 +124,7 @@ pub(crate) struct Members {
     member_set: Mutex<Arc<MemberSet>>,
     reported: Mutex<BTreeMap<String, ReportedState>>,
     lags: Mutex<BTreeMap<String, LagClock>>,
+    pub own_batches: Mutex<OwnBatches>,
     /// Former counters that still receive batches. `counters` lists them even if they are not
     /// members.
     pub leaving: Mutex<Vec<String>>,
@@ -147,6 +148,7 @@ impl Members {
             member_set: Mutex::new(Arc::new(member_set)),
             reported: Mutex::default(),
             lags: Mutex::default(),
+            own_batches: Mutex::default(),
             leaving: Mutex::default(),
             former: Mutex::default(),
             planned: Mutex::default(),
@@ -288,6 +290,8 @@ impl Members {
         }
         clock.note_queue(state.queue_messages.unwrap_or(0), state.waits_since, now);
         let lag_ms = clock.lag_ms(state.waits_since, now)?;
+        let own_lag_ms = |status| self.own_batches.lock().lag_ms(status, now);
+        let lag_ms = lag_ms.max(status.map_or(0, own_lag_ms));
         match clock.change(lag_ms) {
             Some(LagChange::FellBehind) => tracing::warn!(
                 counter = name,

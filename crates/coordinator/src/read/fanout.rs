@@ -302,6 +302,8 @@ impl Reader {
     ///   carry the floor;
     /// - learn which counters have halted, so that reads without a requirement try them last.
     pub(crate) async fn poll_counters(&self, timeout: Duration) {
+        let (epoch, confirmed) = (self.writer.epoch, self.writer.batchers[0].confirmed());
+        (self.members.own_batches.lock()).note(epoch, confirmed, Instant::now());
         let members = self.members.member_set();
         let floor = self.session.floor();
         let empty_query = CountsQuery(Arc::new([]));
