@@ -192,7 +192,7 @@ stage_clippy() {
 stage_doc() { RUSTDOCFLAGS='-D warnings' cargo doc --locked --no-deps --workspace --document-private-items; }
 
 # The last release, whose exported items every crate must keep.
-RELEASE=45519acf
+RELEASE=261e863a
 
 # Describes the libraries of the workspace in $1, as JSON in $2/doc. cargo-semver-checks would do so without the lock
 # file, and once for each crate. The format is unstable, but the compiler is pinned.

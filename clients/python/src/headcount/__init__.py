@@ -35,7 +35,7 @@ from ._types import (
     Usage,
 )
 
-__version__ = "0.9.0"
+__version__ = "0.10.0"
 __all__ = [
     "AsyncClient",
     "Bucket",
