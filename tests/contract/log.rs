@@ -8,7 +8,8 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use headcount_log::{AppendError, Delivered, Deliveries, Delivery, DeliveryTag, Log, local};
 use headcount_model::{
-    Batch, BatchId, Epoch, ItemHash, Marks, NewItems, Partition, Sequence, TenantItems, TenantName,
+    Batch, BatchId, Epoch, ItemHash, NewBits, NewItems, Partition, Sequence, TenantItems,
+    TenantName,
 };
 
 use crate::amqp::Cluster;
@@ -101,7 +102,7 @@ async fn what_was_new_comes_with_the_acknowledgement(
     };
     let new = |count| NewItems {
         count,
-        marks: Marks::none_of(1),
+        marks: NewBits::none_of(1),
         misses: Vec::new(),
     };
     let mut first = append(1);

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use headcount_model::{ItemHash, Marks, Position, TenantItems, Verdict};
+use headcount_model::{ItemHash, NewBits, Position, TenantItems, Verdict};
 use headcount_store::verify::recount;
 use headcount_store::{Snapshot, Store, StoreReader};
 use proptest::prelude::*;
@@ -199,11 +199,11 @@ fn insert_all(store: &mut impl Store, model: &mut Model, groups: &[(u8, Vec<u32>
                 hashes: hashes.into(),
             });
         }
-        let mut marks = Marks::none_of(expected.len());
+        let mut marks = NewBits::none_of(expected.len());
         let added = store.insert_all(partition, &items, Some(&mut marks));
         let new = expected.iter().filter(|is_new| **is_new).count();
         assert_eq!(added.expect("inserted"), new as u64);
-        let mut expected_marks = Marks::none_of(expected.len());
+        let mut expected_marks = NewBits::none_of(expected.len());
         for (place, _) in expected.iter().enumerate().filter(|(_, is_new)| **is_new) {
             expected_marks.mark(place);
         }

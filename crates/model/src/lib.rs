@@ -18,6 +18,8 @@ pub use encoding::fields::*;
 pub use encoding::json_writer::JsonWriter;
 pub use encoding::text::*;
 pub use items::group_name::*;
+/// The name of [`NewBits`] in earlier releases.
+pub use items::grouped_items::NewBits as Marks;
 pub use items::grouped_items::*;
 pub use items::grouper::*;
 pub use items::item::*;

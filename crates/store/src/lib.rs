@@ -41,7 +41,7 @@ use std::sync::Arc;
 use parking_lot::RwLockReadGuard;
 
 use headcount_model::{
-    BatchId, GroupName, Growth, ItemHash, KeptGeneration, Marks, MeterAnswer, MeterQuestion,
+    BatchId, GroupName, Growth, ItemHash, KeptGeneration, MeterAnswer, MeterQuestion, NewBits,
     Partition, PartitionCounts, Partitioning, Position, PurgeProgress, TenantItems, TenantName,
     TenantRange, Verdict,
 };
@@ -108,7 +108,7 @@ pub trait Store: Send + 'static {
         &mut self,
         partition: Partition,
         items: &[TenantItems],
-        marks: Option<&mut Marks>,
+        marks: Option<&mut NewBits>,
     ) -> Result<u64, StoreError>;
 
     /// Takes the readings of the last insert that may not take effect as sent, with the reasons.

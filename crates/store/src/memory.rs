@@ -15,8 +15,8 @@ use hashbrown::HashSet;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 use headcount_model::{
-    BatchId, GroupKind, GroupName, Growth, Horizon, ItemHash, KeptGeneration, Marks, Measure,
-    MeterAnswer, MeterQuestion, Miss, Partition, PartitionCounts, Position, Shape, TenantItems,
+    BatchId, GroupKind, GroupName, Growth, Horizon, ItemHash, KeptGeneration, Measure, MeterAnswer,
+    MeterQuestion, Miss, NewBits, Partition, PartitionCounts, Position, Shape, TenantItems,
     TenantName, TenantRange, Usage, Verdict,
 };
 
@@ -284,7 +284,7 @@ impl Store for MemoryStore {
         &mut self,
         _: Partition,
         items: &[TenantItems],
-        mut marks: Option<&mut Marks>,
+        mut marks: Option<&mut NewBits>,
     ) -> Result<u64, StoreError> {
         let erased = Arc::clone(self.shared.committed.read().erased());
         let horizon = self.shared.committed.read().horizon();

@@ -7,8 +7,8 @@
 use std::collections::HashMap;
 
 use headcount_model::{
-    Acceptance, Batch, BatchId, GroupKind, Marks, Miss, NewItems, TenantItems, Verdict, first_kind,
-    item_count,
+    Acceptance, Batch, BatchId, GroupKind, Miss, NewBits, NewItems, TenantItems, Verdict,
+    first_kind, item_count,
 };
 use headcount_store::{Store, StoreError};
 
@@ -108,7 +108,7 @@ fn split(batch: &Batch) -> (&[TenantItems], &[TenantItems]) {
 fn insert(
     store: &mut impl Store,
     batch: &Batch,
-    marks: Option<&mut Marks>,
+    marks: Option<&mut NewBits>,
 ) -> Result<(u64, u64), StoreError> {
     let (partition, groups) = (batch.id().partition, batch.tenants());
     if first_kind(groups) == GroupKind::Ids {

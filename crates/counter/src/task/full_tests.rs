@@ -17,7 +17,7 @@ use headcount_log::{
     AppendError, Delivered, Deliveries, Delivery, DeliveryError, DeliveryTag, Log, local,
 };
 use headcount_model::{
-    Batch, BatchId, Epoch, ItemHash, Marks, NewItems, Partition, Partitioning, TenantItems,
+    Batch, BatchId, Epoch, ItemHash, NewBits, NewItems, Partition, Partitioning, TenantItems,
 };
 use headcount_rpc::Replica;
 use headcount_store::memory::{MemoryReader, MemoryStore};
@@ -77,7 +77,7 @@ pub(super) async fn until_problem(
 
 /// The outcome of an append with `count` new items.
 fn new(count: u64) -> Result<Option<NewItems>, AppendError> {
-    let marks = Marks::default();
+    let marks = NewBits::default();
     Ok(Some(NewItems {
         count,
         marks,

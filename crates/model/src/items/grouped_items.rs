@@ -229,10 +229,10 @@ impl GroupedItems {
 
 /// A bit set of the items of a batch that were new, by the item's index in the batch.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Marks(SmallVec<[u64; 2]>);
+pub struct NewBits(SmallVec<[u64; 2]>);
 
-impl Marks {
-    /// Makes a set for `items` items, without marks.
+impl NewBits {
+    /// Makes an empty set for `items` items.
     #[must_use]
     pub fn none_of(items: usize) -> Self {
         Self(SmallVec::from_elem(0, items.div_ceil(64)))
@@ -273,7 +273,7 @@ pub struct NewItems {
     /// The number of new items.
     pub count: u64,
     /// Which items are new, if the batch [has items of several posts](crate::Batch::unmarked).
-    pub marks: Marks,
+    pub marks: NewBits,
     /// The readings that may not count as they were sent, by their indexes in the batch, ascending.
     pub misses: Vec<(usize, Miss)>,
 }
@@ -363,7 +363,7 @@ mod tests {
                 group.hashes.iter().map(|hash| (group.tenant.clone(), *hash))
             });
             let items: Vec<_> = items.collect();
-            let mut marks = Marks::none_of(items.len());
+            let mut marks = NewBits::none_of(items.len());
             for (index, item) in items.into_iter().enumerate() {
                 prop_assert_eq!(marks.count(index, index + 1), 0);
                 if seen.insert(item) {

@@ -8,7 +8,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Acceptance, Completes, GroupedItems, ITEM_HASH_BYTES, ItemHash, Marks, Partition, Shares,
+    Acceptance, Completes, GroupedItems, ITEM_HASH_BYTES, ItemHash, NewBits, Partition, Shares,
     TenantItems, item_count,
 };
 
@@ -172,8 +172,8 @@ impl Batch {
     /// An empty bit set for marking new items; `None` unless the batch holds several posts. Only
     /// then must each new item be attributed to its post.
     #[must_use]
-    pub fn unmarked(&self) -> Option<Marks> {
-        self.is_shared.then(|| Marks::none_of(self.item_count()))
+    pub fn unmarked(&self) -> Option<NewBits> {
+        self.is_shared.then(|| NewBits::none_of(self.item_count()))
     }
 }
 
@@ -334,7 +334,7 @@ mod tests {
             Batch::seal(id(1), 5, vec![post; posts].into_iter()).0
         };
         assert_eq!(sealed(1).unmarked(), None);
-        assert_eq!(sealed(2).unmarked(), Some(Marks::none_of(4)));
+        assert_eq!(sealed(2).unmarked(), Some(NewBits::none_of(4)));
     }
 
     /// Two records with the same id and checksum would be taken for one, and the second one would

@@ -31,7 +31,8 @@ use crate::state::epoch_file::LoadedFrame;
 use crate::{Key, Store, StoreError, StoreShape, TenantNumber, WriteBatch};
 use headcount_model::{
     BatchId, EpochKey, EpochPosition, ErasedTenants, GroupKind, GroupName, ItemHash,
-    KeptGeneration, Marks, Miss, Partition, Position, TenantItems, TenantName, Verdict, item_count,
+    KeptGeneration, Miss, NewBits, Partition, Position, TenantItems, TenantName, Verdict,
+    item_count,
 };
 use headcount_runtime::supervisor::Task;
 
@@ -267,7 +268,7 @@ impl Store for DiskStore {
         &mut self,
         _: Partition,
         items: &[TenantItems],
-        marks: Option<&mut Marks>,
+        marks: Option<&mut NewBits>,
     ) -> Result<u64, StoreError> {
         let is_readings = |group: &TenantItems| group.kind() == GroupKind::Readings;
         if items.iter().any(is_readings) {

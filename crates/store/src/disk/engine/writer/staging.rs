@@ -10,7 +10,7 @@ use crate::disk::memtable::Memtable;
 use crate::disk::run::lookup::AskedTenant;
 use crate::state::tenants::Tenants;
 use crate::{Key, StoreError, TenantNumber};
-use headcount_model::{Marks, TenantItems, only_erases};
+use headcount_model::{NewBits, TenantItems, only_erases};
 use headcount_telemetry as telemetry;
 
 /// Stands for the number of a tenant that a memtable does not have. No key has it.
@@ -102,7 +102,7 @@ impl DiskStore {
     ///
     /// The absent keys are in `fresh`, in the order of the items. A repeated key is fresh at its
     /// first occurrence only.
-    pub(crate) fn mark_fresh(&self, items: &[TenantItems], marks: &mut Marks) {
+    pub(crate) fn mark_fresh(&self, items: &[TenantItems], marks: &mut NewBits) {
         let mut fresh = self.fresh.iter().peekable();
         let groups = items.iter().filter(|group| !group.hashes.is_empty());
         let mut place = 0;
