@@ -2,8 +2,8 @@
 //!
 //! Invariant: at most [`DIRTY_BYTES_MAX`] of the file are written but not synced.
 //!
-//! The sync of a commit waits for whatever the file system is writing back. After 400 MB were
-//! written and synced at once, posts stalled for over half a second.
+//! The sync of a commit waits for whatever the file system is writing back, so one large sync
+//! stalls posts. See "A shared disk" in `docs/operating/sizing.md`.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Write};

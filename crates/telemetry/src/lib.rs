@@ -82,7 +82,7 @@ metrics! {
     SPEND_SECONDS: Histogram "headcount_spend_duration_seconds" [],
         "Seconds from the arrival of a valid spend to its outcome";
     SPENDS_ABANDONED: Counter "headcount_spends_abandoned_total" [],
-        "Spends whose caller closed the connection before the outcome, as after its deadline";
+        "Spends whose caller left without the answer, as after its deadline";
     SPENDS_UNAVAILABLE: Gauge "headcount_spends_unavailable" [],
         "Whether this coordinator's spends cannot be decided; `headcount status` says why";
     SPEND_LOCK_HELD: Gauge "headcount_spend_lock_held" [],
@@ -167,7 +167,7 @@ metrics! {
     STORE_FULL: Gauge "headcount_store_full" [],
         "Whether the store accepts no changes because its disk has no room";
     COUNTER_UP: Gauge "headcount_counter_up" ["counter"],
-        "Whether the counter is reachable";
+        "Whether the counter answers, even if only that it is busy";
     COUNTER_SEEN: Gauge "headcount_counter_last_announcement_timestamp_seconds" ["counter"],
         "Time of the counter's last announcement, in seconds since the Unix epoch";
     COUNTER_COMPLETE: Gauge "headcount_counter_complete" ["counter"],
@@ -182,7 +182,7 @@ metrics! {
     COUNTER_ITEMS: Gauge "headcount_counter_items" ["counter"],
         "Items of the counter";
     COUNTER_READINGS: Gauge "headcount_counter_readings" ["counter"],
-        "Readings of the counter, including voided readings; absent for release 0.5 and older";
+        "Readings of the counter, including voided readings; absent if it runs an old release";
     COUNTER_EPOCHS: Gauge "headcount_counter_epochs" ["counter"],
         "Epochs in the counter's position";
     COUNTER_HOLES: Gauge "headcount_counter_holes" ["counter"],

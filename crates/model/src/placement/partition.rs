@@ -1,8 +1,12 @@
 //! Partitions of all items, so that one huge tenant can be spread over several counters.
 //!
 //! Invariant: every item belongs to exactly one partition, determined only by its tenant's name,
-//! its hash and the number of partitions. Only this file and the composition root may assume that
-//! there is one partition.
+//! its hash and the number of partitions.
+//!
+//! A [`Partition`] has two uses. The coordinator splits posts by it, and each partition of a
+//! cluster then has its own queues and stores (ADR 20). Below the coordinator, batches, positions,
+//! logs and stores can also hold several partitions, but the program always gives them one, with
+//! the number 0.
 
 use std::cell::RefCell;
 use std::fmt;
