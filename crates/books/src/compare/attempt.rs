@@ -28,19 +28,25 @@ pub(super) struct Losses {
     pub has_any: bool,
     /// Empty if `--refund-missing` accepts the losses.
     pub remedies: Vec<String>,
+}
+
+/// What an attempt has learnt besides its draft.
+#[derive(Default)]
+pub(super) struct Findings {
+    pub losses: Losses,
     /// Whether a reading that the list lacked has been posted again since.
     pub is_outdated: bool,
     /// Whether a lookup found a version of an unlisted reading. That version may be newer than the
     /// list, and than the digests that were read before the list. An expired version may even be
     /// the billed one, if the horizon has risen; the service then refuses the digests.
     pub has_unlisted_versions: bool,
+    /// The number of pages that were listed.
+    pub pages: usize,
 }
 
 pub(super) struct Attempt<'a> {
     pub tenant: &'a Tenant<'a>,
-    pub losses: Losses,
-    /// The number of pages that were listed.
-    pub pages: usize,
+    pub findings: Findings,
 }
 
 /// A period that is being drafted.
@@ -63,14 +69,13 @@ impl<'a> Attempt<'a> {
     pub(super) fn new(tenant: &'a Tenant<'a>) -> Self {
         Self {
             tenant,
-            losses: Losses::default(),
-            pages: 0,
+            findings: Findings::default(),
         }
     }
 
     /// Whether so many losses were found that the attempt stops.
     pub(super) fn has_given_up(&self) -> bool {
-        self.losses.remedies.len() >= LOSSES_MAX
+        self.findings.losses.remedies.len() >= LOSSES_MAX
     }
 
     pub(super) fn booked(&self, period: usize) -> &'a Booked {
@@ -140,7 +145,7 @@ impl<'a> Attempt<'a> {
                 each(json, Entry::decode(json).map_err(unexpected)?)?;
             }
             (self.tenant.run.on_page)(page.json().len());
-            self.pages += 1;
+            self.findings.pages += 1;
             let Some(next) = page.next_cursor else {
                 return Ok(());
             };
@@ -162,7 +167,7 @@ impl<'a> Attempt<'a> {
         while !self.has_given_up() {
             self.stop_if_asked()?;
             let batch: io::Result<Vec<_>> = changes.by_ref().take(BATCH_CHANGES_MAX).collect();
-            let (batch, losses) = (batch.at(&run.scratch)?, &mut self.losses);
+            let (batch, findings) = (batch.at(&run.scratch)?, &mut self.findings);
             if batch.is_empty() {
                 break;
             }
@@ -175,10 +180,11 @@ impl<'a> Attempt<'a> {
             for change in batch {
                 let found = id_to_look_up(&change).and_then(|_| lookups.next());
                 if let Some(found) = found {
-                    losses.is_outdated |= is_back(&change.version, found);
-                    losses.has_unlisted_versions |= found.meters.len() + found.expired.len() > 0;
+                    findings.is_outdated |= is_back(&change.version, found);
+                    findings.has_unlisted_versions |= found.meters.len() + found.expired.len() > 0;
                 }
                 let (line, loss) = judge(change, found, &account.voided);
+                let losses = &mut findings.losses;
                 losses.has_any |= loss.is_some();
                 let refused = loss.filter(|_| !run.refund_missing);
                 losses

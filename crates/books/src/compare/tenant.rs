@@ -13,7 +13,7 @@ use std::sync::atomic::AtomicBool;
 use headcount_model::{Aggregate, Digest};
 use tokio::runtime::Handle;
 
-use super::attempt::{Attempt, Losses};
+use super::attempt::{Attempt, Findings};
 use super::search::add_changed;
 use super::survey::Task;
 use crate::bill::accounts::Account;
@@ -100,12 +100,12 @@ impl Tenant<'_> {
         let (open, mut attempt) = (&self.task.open, 1);
         let (mut listed, mut expected) = self.first_plan()?;
         loop {
-            let (draft, losses, pages) = self.draft(&listed, attempt == ATTEMPTS_MAX)?;
-            if losses.is_outdated && attempt < ATTEMPTS_MAX {
+            let (draft, findings) = self.draft(&listed, attempt == ATTEMPTS_MAX)?;
+            if findings.is_outdated && attempt < ATTEMPTS_MAX {
                 attempt += 1;
                 continue;
-            } else if !losses.remedies.is_empty() {
-                return Ok(Outcome::Lost(losses.remedies));
+            } else if !findings.losses.remedies.is_empty() {
+                return Ok(Outcome::Lost(findings.losses.remedies));
             }
             let (mut by_period, mut kept) = (self.booked(), self.task.balance.digests.clone());
             for record in &draft.records {
@@ -116,20 +116,20 @@ impl Tenant<'_> {
                 kept.add_all(&record.digests);
             }
             let is_busy = if self.has_digests() {
-                if kept != expected || losses.has_unlisted_versions {
+                if kept != expected || findings.has_unlisted_versions {
                     expected = self.read_digests(open.clone())?;
                 }
                 kept != expected
             } else {
                 // A single page is consistent. With several, two attempts in a row must agree.
-                pages > 1 && std::mem::replace(&mut expected, kept) != expected
+                findings.pages > 1 && std::mem::replace(&mut expected, kept) != expected
             };
             if !is_busy || attempt == ATTEMPTS_MAX {
                 let (draft, has_unbilled) = (Box::new(draft), self.has_unbilled()?);
                 return Ok(Outcome::Drafted {
                     draft,
                     is_busy,
-                    has_losses: losses.has_any,
+                    has_losses: findings.losses.has_any,
                     has_unbilled,
                 });
             } else if listed.len() < open.len() {
@@ -143,13 +143,8 @@ impl Tenant<'_> {
         }
     }
 
-    /// Drafts the `listed` periods. Also returns the losses, and the number of pages. The draft is
-    /// incomplete if the losses have remedies.
-    fn draft(
-        &self,
-        listed: &BTreeSet<usize>,
-        is_last: bool,
-    ) -> Result<(Draft, Losses, usize), Halt> {
+    /// Drafts the `listed` periods. The draft is incomplete if the losses have remedies.
+    fn draft(&self, listed: &BTreeSet<usize>, is_last: bool) -> Result<(Draft, Findings), Halt> {
         let (mut attempt, mut draft) = (Attempt::new(self), Draft::new(&self.run.scratch));
         // The short path is right only if the digests agree afterwards, and the last attempt is
         // billed even if they do not.
@@ -158,7 +153,7 @@ impl Tenant<'_> {
         } else {
             attempt.draft_changed_stretches(listed, &mut draft)?;
         }
-        Ok((draft, attempt.losses, attempt.pages))
+        Ok((draft, attempt.findings))
     }
 
     fn booked(&self) -> ByPeriod {
