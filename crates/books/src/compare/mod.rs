@@ -3,6 +3,7 @@
 //!
 //! Invariant: a stretch is left unlisted only if its digests equal those of the books.
 
+mod acceptance;
 mod attempt;
 mod booked_lines;
 mod complete_path;

@@ -13,6 +13,7 @@ use std::sync::atomic::AtomicBool;
 use headcount_model::{Aggregate, Digest};
 use tokio::runtime::Handle;
 
+use super::acceptance::{Source, Verdict, judge_draft};
 use super::attempt::{Attempt, Findings};
 use super::search::add_changed;
 use super::survey::Task;
@@ -96,51 +97,62 @@ impl Tenant<'_> {
         self.run.measure == Aggregate::Digest
     }
 
+    /// Drafts the tenant until [`judge_draft`] accepts a draft, or reports a loss.
     fn attempts(&self) -> Result<Outcome, Halt> {
-        let (open, mut attempt) = (&self.task.open, 1);
+        let (open, mut attempts_left) = (&self.task.open, ATTEMPTS_MAX);
         let (mut listed, mut expected) = self.first_plan()?;
         loop {
-            let (draft, findings) = self.draft(&listed, attempt == ATTEMPTS_MAX)?;
-            if findings.is_outdated && attempt < ATTEMPTS_MAX {
-                attempt += 1;
-                continue;
-            } else if !findings.losses.remedies.is_empty() {
-                return Ok(Outcome::Lost(findings.losses.remedies));
-            }
-            let (mut by_period, mut kept) = (self.booked(), self.task.balance.digests.clone());
-            for record in &draft.records {
-                by_period
-                    .entry(record.period)
-                    .or_default()
-                    .add_all(&record.digests);
-                kept.add_all(&record.digests);
-            }
-            let is_busy = if self.has_digests() {
-                if kept != expected || findings.has_unlisted_versions {
-                    expected = self.read_digests(open.clone())?;
-                }
-                kept != expected
+            attempts_left -= 1;
+            let is_last = attempts_left == 0;
+            let (draft, findings) = self.draft(&listed, is_last)?;
+            let (drafted, by_period) = self.digests_with(&draft);
+            let mut source = if self.has_digests() {
+                Source::ServiceBeforeList
             } else {
-                // A single page is consistent. With several, two attempts in a row must agree.
-                findings.pages > 1 && std::mem::replace(&mut expected, kept) != expected
+                Source::PreviousAttempt
             };
-            if !is_busy || attempt == ATTEMPTS_MAX {
-                let (draft, has_unbilled) = (Box::new(draft), self.has_unbilled()?);
-                return Ok(Outcome::Drafted {
-                    draft,
-                    is_busy,
-                    has_losses: findings.losses.has_any,
-                    has_unbilled,
-                });
-            } else if listed.len() < open.len() {
-                listed.extend(self.changed(
-                    open.clone(),
-                    |meter| expected.get(meter),
-                    &by_period,
-                )?);
+            let verdict = loop {
+                match judge_draft(&findings, &drafted, &expected, source, is_last) {
+                    Some(verdict) => break verdict,
+                    None => {
+                        expected = self.read_digests(open.clone())?;
+                        source = Source::ServiceAfterList;
+                    }
+                }
+            };
+            match verdict {
+                Verdict::Confirmed | Verdict::Busy => {
+                    return Ok(Outcome::Drafted {
+                        draft: Box::new(draft),
+                        is_busy: verdict == Verdict::Busy,
+                        has_losses: findings.losses.has_any,
+                        has_unbilled: self.has_unbilled()?,
+                    });
+                }
+                Verdict::Lost => return Ok(Outcome::Lost(findings.losses.remedies)),
+                Verdict::Outdated => {}
+                Verdict::Differs => {
+                    if source == Source::PreviousAttempt {
+                        expected = drafted;
+                    }
+                    if listed.len() < open.len() {
+                        let found = |meter: &str| expected.get(meter);
+                        listed.extend(self.changed(open.clone(), found, &by_period)?);
+                    }
+                }
             }
-            attempt += 1;
         }
+    }
+
+    /// The digests of the books plus `draft`: over all open periods, and by period.
+    fn digests_with(&self, draft: &Draft) -> (Digests, ByPeriod) {
+        let (mut all, mut by_period) = (self.task.balance.digests.clone(), self.booked());
+        for record in &draft.records {
+            let of_period = by_period.entry(record.period).or_default();
+            of_period.add_all(&record.digests);
+            all.add_all(&record.digests);
+        }
+        (all, by_period)
     }
 
     /// Drafts the `listed` periods. The draft is incomplete if the losses have remedies.
