@@ -32,8 +32,37 @@ impl RefundTimes {
     }
 }
 
-/// Sorts each meter's version, followed by a zero byte and by 0 if it is refunded or 1 if billed.
-/// Refunds can cover some meters of an entry, and so the meters are matched separately.
+/// Whether a line refunds or bills a version. The refunds of a version sort first.
+#[derive(Clone, Copy)]
+enum Side {
+    Refunded = 0,
+    Billed = 1,
+}
+
+impl Side {
+    fn of(line: &Line) -> Self {
+        if line.sign > 0 {
+            Self::Billed
+        } else {
+            Self::Refunded
+        }
+    }
+
+    /// What follows the version in a sort key. The zero byte keeps the keys of a version together,
+    /// even if a longer version begins with the same text.
+    fn suffix(self) -> [u8; 2] {
+        [0, self as u8]
+    }
+
+    /// Splits a sort key into its version and its side.
+    fn split(key: &[u8]) -> Option<(&[u8], Self)> {
+        let mut sides = [Self::Billed, Self::Refunded].into_iter();
+        sides.find_map(|side| Some((key.strip_suffix(&side.suffix())?, side)))
+    }
+}
+
+/// Cancels refunds against billed lines, by sorting each meter's version with its [`Side`]. Refunds
+/// can cover some meters of an entry, and so the meters are matched separately.
 pub(crate) struct Net<'a>(Sorter<'a>);
 
 impl<'a> Net<'a> {
@@ -41,29 +70,28 @@ impl<'a> Net<'a> {
         Self(Sorter::new(scratch, SORT_BYTES_MAX))
     }
 
-    pub(crate) fn add(&mut self, Line { version, sign, .. }: &Line) -> io::Result<()> {
+    pub(crate) fn add(&mut self, line: &Line) -> io::Result<()> {
+        let (version, suffix) = (&line.version, Side::of(line).suffix());
         let meters = version.meters();
         meters
             .filter_map(|meter| version.only_in(|other| other == meter))
-            .try_for_each(|one| {
-                self.0
-                    .push(&[one.as_str().as_bytes(), &[0, (*sign > 0).into()]])
-            })
+            .try_for_each(|one| self.0.push(&[one.as_str().as_bytes(), &suffix]))
     }
 
     /// Calls `each` with every value that is still billed, as a version of one meter.
     pub(crate) fn finish(self, mut each: impl FnMut(&Version)) -> io::Result<()> {
         // A version's refunds come before its billed lines, which are at least as many.
         let mut refunds = 0_u64;
-        for sorted in self.0.finish()? {
-            match &sorted?[..] {
-                [version @ .., 0, 1] if refunds == 0 => {
-                    each(&Version::trusted(
-                        str::from_utf8(version).map_err(io::Error::other)?,
-                    ));
+        for key in self.0.finish()? {
+            let key = key?;
+            let (version, side) = Side::split(&key).ok_or(io::ErrorKind::InvalidData)?;
+            match side {
+                Side::Refunded => refunds += 1,
+                Side::Billed if refunds > 0 => refunds -= 1,
+                Side::Billed => {
+                    let version = str::from_utf8(version).map_err(io::Error::other)?;
+                    each(&Version::trusted(version));
                 }
-                [.., 1] => refunds = refunds.saturating_sub(1),
-                _ => refunds += 1,
             }
         }
         Ok(())
