@@ -159,30 +159,31 @@ impl<'a> Tally<'a> {
         }
     }
 
-    /// Reduces the period totals of sums to this closing's values, for [`Self::add_earlier`].
-    pub(crate) fn forget_kept_sums(&mut self) {
-        for state in self
-            .meters
-            .values_mut()
-            .flat_map(|meter| meter.charges.values_mut())
-        {
+    /// Sets the period total of each sum to this closing's value plus the rows of earlier closings,
+    /// which add up to what their entries bill. `each_row` must pass each such row to its argument.
+    pub(crate) fn total_sums_from_rows<E>(
+        &mut self,
+        each_row: impl FnOnce(&mut dyn FnMut(&Total)) -> Result<(), E>,
+    ) -> Result<(), E> {
+        // The rows include the entries that the listed stretches keep.
+        let meters = self.meters.values_mut();
+        for state in meters.flat_map(|meter| meter.charges.values_mut()) {
             if let State::Sum(groups) = state {
-                groups
-                    .values_mut()
-                    .for_each(|amounts| amounts.period_total = amounts.value);
+                for amounts in groups.values_mut() {
+                    amounts.period_total = amounts.value;
+                }
             }
         }
-    }
-
-    /// Adds a row of an earlier closing to the period total of its group.
-    pub(crate) fn add_earlier(&mut self, row: &Total) {
-        let key = key_of(&self.period.by, &row.dimensions);
-        let mut states = self.meters.values_mut().map(|meter| &mut meter.charges);
-        if let Some(State::Sum(groups)) = states.find_map(|charges| charges.get_mut(&*row.meter))
-            && let Some(amounts) = groups.get_mut(&key)
-        {
-            amounts.period_total = amounts.period_total + row.value;
-        }
+        each_row(&mut |row| {
+            let key = key_of(&self.period.by, &row.dimensions);
+            let mut meters = self.meters.values_mut();
+            let state = meters.find_map(|meter| meter.charges.get_mut(&*row.meter));
+            if let Some(State::Sum(groups)) = state
+                && let Some(amounts) = groups.get_mut(&key)
+            {
+                amounts.period_total = amounts.period_total + row.value;
+            }
+        })
     }
 
     /// The digests of the entries that a listed stretch keeps.

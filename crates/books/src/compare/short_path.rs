@@ -23,7 +23,6 @@ use crate::bill::stretch::Stretch;
 use crate::bill::tally::Tally;
 use crate::error::{At, Error};
 use crate::format::line::{BilledLines, Entry};
-use crate::format::totals::Total;
 use crate::sort::SORT_BYTES_MAX;
 
 impl Attempt<'_> {
@@ -44,10 +43,8 @@ impl Attempt<'_> {
             }
             let unchanged = (0..stretches.len()).filter(|at| !changed.contains(at));
             if changed.len() < stretches.len() && periods[number].has_only_sums() {
-                // The earlier rows of a sum add up to what its entries bill.
-                period.tally.forget_kept_sums();
-                let add = |row: &Total| period.tally.add_earlier(row);
-                self.tenant.each_total(&self.booked(number).records, add)?;
+                let (tally, records) = (&mut period.tally, &self.booked(number).records);
+                tally.total_sums_from_rows(|add| self.tenant.each_total(records, add))?;
             } else {
                 for at in unchanged {
                     self.stop_if_asked()?;
