@@ -287,7 +287,7 @@ async fn close_new(
     let (closings, mut horizon) = (Arc::from(closings), service.horizon(first_retry_for).await?);
     let mut restarts = 0;
     loop {
-        match attempt(
+        match close_once(
             options,
             &service,
             &closings,
@@ -306,7 +306,7 @@ async fn close_new(
     }
 }
 
-async fn attempt(
+async fn close_once(
     options: &Options,
     service: &Arc<Service>,
     closings: &Arc<[Closing]>,

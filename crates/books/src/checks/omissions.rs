@@ -40,7 +40,7 @@ fn add(tenants: &mut ByTenant, tenant: &str, amount: Decimal) {
 }
 
 /// Names the tenants with the greatest numbers.
-fn listed(tenants: &ByTenant) -> String {
+fn name_greatest(tenants: &ByTenant) -> String {
     let mut all: Vec<_> = tenants.iter().collect();
     all.sort_by_key(|(_, number)| Reverse(**number));
     let named: Vec<_> = (all.iter().take(NAMED_TENANTS_MAX))
@@ -110,7 +110,7 @@ impl Omissions {
             format!(
                 "{charge:?} does not count readings that lack its dimension; check what the sender \
                  calls the dimension, and correct the readings. Such readings by tenant: {}",
-                listed(tenants)
+                name_greatest(tenants)
             )
         });
         let unreported = self
@@ -121,7 +121,7 @@ impl Omissions {
             format!(
                 "{charge:?} bills 0 for tenants without a reading in this period; post the value \
                  in every period. Their values in the previous period: {}",
-                listed(tenants)
+                name_greatest(tenants)
             )
         });
         let unsettled = (!self.unsettled.is_empty()).then(|| {
@@ -129,7 +129,7 @@ impl Omissions {
                 "open reservations are billed at their estimates; list them with `headcount \
                  readings --where {OPEN_DIMENSION}:true`, and settle or cancel them. Open \
                  reservations by tenant: {}",
-                listed(&self.unsettled)
+                name_greatest(&self.unsettled)
             )
         });
         uncounted.chain(unreported).chain(unsettled)
