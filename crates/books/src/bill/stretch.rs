@@ -9,8 +9,8 @@ use std::ops::Range;
 
 use crate::format::index::{Digests, Record};
 
-/// A stretch ends at the first full hour after this many entries. Smaller stretches would cost
-/// more in requests than they save in entries.
+/// After this many entries, the next entry in a later hour ends the stretch, at the start of that
+/// entry's hour. Smaller stretches would cost more in requests than they save in entries.
 const ENTRIES_MIN: usize = 3_000;
 /// The service answers fastest for whole hours, which it has summed up already.
 const HOUR_MS: u64 = 3_600_000;
