@@ -100,7 +100,7 @@ pub(super) fn stop_waiting_if_late(attempt: &ReservedRead, options: &mut ReadOpt
     is_late
 }
 
-/// The error for a tenant with too many distinct values. `next` is where an invoice run continues.
+/// The error for a tenant with too many distinct values. `next` is where the live totals continue.
 fn too_many_values(tenant: &TenantName, next: Option<PageEnd>) -> Problem {
     let cursor = next.map(|end| end.cursor());
     let skip = cursor.map(|at| format!(" To skip this tenant in a paged read, pass cursor={at}"));

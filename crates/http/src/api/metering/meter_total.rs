@@ -1,6 +1,6 @@
 //! `GET /meters/{meter}/total`: a meter, added up over tenants.
 //!
-//! Invariant: a total includes exactly the tenants that the same key's invoice run lists.
+//! Invariant: a total includes exactly the tenants in the same key's live totals.
 
 use std::sync::Arc;
 

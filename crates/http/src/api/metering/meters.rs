@@ -1,7 +1,7 @@
 //! `GET /meters` and `GET /meters/{meter}`, and the same below `/items/{tenant}`.
 //!
 //! Invariant: numbers are decimal strings, so that no JSON parser rounds them. A tenant's total
-//! appears on exactly one page of an invoice run, and limits apply after merging the partitions.
+//! appears on exactly one page of live totals, and limits apply after merging the partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,8 +34,8 @@ use headcount_model::{
 };
 use headcount_runtime::workers::off_workers_if;
 
-/// How long an invoice run looks for a tenant that has reached `at_least`, before it answers with
-/// an empty page.
+/// How long a read of live totals looks for a tenant that has reached `at_least`, before it answers
+/// with an empty page.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The meter in a path.

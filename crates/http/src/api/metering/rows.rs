@@ -1,6 +1,6 @@
-//! Writes the rows of lists and invoice runs, which are most of the cost of these answers.
+//! Writes the rows of lists and live totals, which are most of the cost of these answers.
 //! Against serializing the schema's types, [`JsonWriter`] saves the server 25 % of the CPU time of
-//! a list, and 22 % of an invoice run of 10,000 tenants.
+//! a list, and 22 % of the live totals of 10,000 tenants.
 //!
 //! Invariant: a row has the bytes that `serde_json` would write for the type that describes the row
 //! in the OpenAPI description.
@@ -37,7 +37,7 @@ pub(super) fn write_entry(json: &mut JsonWriter<'_>, entry: &Entry) {
         .raw("}");
 }
 
-/// Writes the tenants of an invoice run.
+/// Writes the tenants of a page of live totals.
 pub(super) struct TenantRows<'a> {
     aggregate: Aggregate,
     /// The last tenant of the previous page.
