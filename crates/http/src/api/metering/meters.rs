@@ -461,17 +461,12 @@ pub(crate) async fn get_meters(
         grant: &grant,
     };
     let read = reads.ask(question, options).await?;
-    off_workers_if(has_many_names(&read.value.names), || {
-        let meters = read.value.names.into_iter();
-        let answer = MetersAnswer {
-            tenant: &name,
-            meters: meters
-                .map(|(meter, dimensions)| MeterNames { meter, dimensions })
-                .collect(),
-            truncated: read.value.has_more_names,
-            exact: read.exact,
-        };
-        app.large_answer(&grant, &answer)
+    let (truncated, exact) = (read.value.has_more_names, read.exact);
+    answer_with_names(&app, &grant, read.value.names, |meters| MetersAnswer {
+        tenant: &name,
+        meters,
+        truncated,
+        exact,
     })
 }
 
@@ -504,16 +499,26 @@ pub(crate) async fn get_all_meters(
     let read = reads
         .ask(MeterQuestion::NamesIn(spans(&grant, prefix)), options)
         .await?;
-    off_workers_if(has_many_names(&read.value.names), || {
-        let meters = read.value.names.into_iter();
-        let answer = AllMetersAnswer {
-            meters: meters
-                .map(|(meter, dimensions)| MeterNames { meter, dimensions })
-                .collect(),
-            truncated: read.value.has_more_names,
-            exact: read.exact,
-        };
-        app.large_answer(&grant, &answer)
+    let (truncated, exact) = (read.value.has_more_names, read.exact);
+    answer_with_names(&app, &grant, read.value.names, |meters| AllMetersAnswer {
+        meters,
+        truncated,
+        exact,
+    })
+}
+
+/// Responds with the `answer` that has these meters and their dimensions. A long list is converted,
+/// serialized and freed off the workers.
+fn answer_with_names<A: Serialize>(
+    app: &App,
+    grant: &Grant,
+    names: BTreeMap<String, BTreeSet<String>>,
+    answer: impl FnOnce(Vec<MeterNames>) -> A,
+) -> Result<Whole, Problem> {
+    off_workers_if(has_many_names(&names), || {
+        let meters = names.into_iter();
+        let meters = meters.map(|(meter, dimensions)| MeterNames { meter, dimensions });
+        app.large_answer(grant, &answer(meters.collect()))
     })
 }
 
