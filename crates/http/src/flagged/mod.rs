@@ -4,14 +4,14 @@
 //! Invariant: reports contain no ids or values of items. A tenant is recorded only if the posting
 //! key may access it, so that no key can add entries for other keys' tenants.
 
-mod ledger;
+mod table;
 
 use std::time::Instant;
 
 use parking_lot::Mutex;
 
-use self::ledger::{FlaggedCount, Ledger, Subject};
-pub(crate) use self::ledger::{Outcome, Row, Viewer};
+use self::table::{FlaggedCount, FlaggedTable, Subject};
+pub(crate) use self::table::{Outcome, Row, Viewer};
 use crate::error::Problem;
 use crate::request::grant::Grant;
 use headcount_parse::{ByReason, Findings, Reason};
@@ -53,10 +53,10 @@ const TOO_LARGE: Reason = Reason {
 };
 
 /// The flagged posts of this coordinator.
-pub(crate) struct Flagged(Mutex<Ledger>);
+pub(crate) struct Flagged(Mutex<FlaggedTable>);
 
 impl Flagged {
-    /// Creates an empty ledger. Registers the metrics at 0, so that their first increase is
+    /// Creates an empty table. Registers the metrics at 0, so that their first increase is
     /// visible.
     pub(crate) fn new() -> Self {
         for (outcome, reasons) in [

@@ -1,6 +1,6 @@
 //! Counts the last day's flagged items by reason, tenant and key, and rate-limits their log lines.
 //!
-//! Invariant: the ledger is bounded, but counts every item: once it is full, the sender with the
+//! Invariant: the table is bounded, but counts every item: once it is full, the sender with the
 //! most entries loses the tenant of one. The caller passes in the time.
 
 use std::collections::BTreeMap;
@@ -45,7 +45,7 @@ impl Outcome {
     }
 }
 
-/// The key of a ledger entry.
+/// The key of a table entry.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Subject {
     pub outcome: Outcome,
@@ -145,7 +145,7 @@ struct Entry {
 }
 
 #[derive(Default)]
-pub(super) struct Ledger {
+pub(super) struct FlaggedTable {
     entries: BTreeMap<Subject, Entry>,
     /// The number of entries of each owner.
     owned: BTreeMap<Sender, usize>,
@@ -155,7 +155,7 @@ pub(super) struct Ledger {
     swept: Option<Instant>,
 }
 
-impl Ledger {
+impl FlaggedTable {
     /// Adds a tally. If a log line is due, returns the total since the previous line.
     pub(super) fn add(
         &mut self,
@@ -212,7 +212,7 @@ impl Ledger {
         self.swept = Some(now);
     }
 
-    /// Returns whether `sender` gets a further entry with a tenant. In a full ledger, it takes the
+    /// Returns whether `sender` gets a further entry with a tenant. In a full table, it takes the
     /// place of the oldest entry of the sender that has the most, if that has at least two more.
     fn claim_entry(&mut self, sender: Sender) -> bool {
         if self.owned.values().sum::<usize>() >= ENTRIES_MAX {
@@ -276,13 +276,13 @@ impl Ledger {
 mod tests {
     use super::*;
 
-    fn add(ledger: &mut Ledger, tenant: &str, items: u64, now: Instant) -> Option<u64> {
-        add_from(1, ledger, tenant, items, now)
+    fn add(table: &mut FlaggedTable, tenant: &str, items: u64, now: Instant) -> Option<u64> {
+        add_from(1, table, tenant, items, now)
     }
 
     fn add_from(
         sender: u64,
-        ledger: &mut Ledger,
+        table: &mut FlaggedTable,
         tenant: &str,
         items: u64,
         now: Instant,
@@ -293,7 +293,7 @@ mod tests {
             tenant: Some(tenant.to_owned()),
             key: None,
         };
-        let due = ledger.add(
+        let due = table.add(
             Sender::new(sender),
             subject,
             &FlaggedCount::of_items(items, None),
@@ -304,8 +304,8 @@ mod tests {
 
     #[test]
     fn a_line_is_due_once_a_minute_with_all_since_the_last() {
-        let (mut ledger, start) = (Ledger::default(), Instant::now());
-        let mut at = |seconds| add(&mut ledger, "a", 3, start + Duration::from_secs(seconds));
+        let (mut table, start) = (FlaggedTable::default(), Instant::now());
+        let mut at = |seconds| add(&mut table, "a", 3, start + Duration::from_secs(seconds));
         assert_eq!(
             [at(0), at(1), at(59), at(60)],
             [Some(3), None, None, Some(9)]
@@ -313,8 +313,8 @@ mod tests {
     }
 
     #[test]
-    fn a_full_ledger_is_shared_among_its_senders() {
-        let (mut ledger, start) = (Ledger::default(), Instant::now());
+    fn a_full_table_is_shared_among_its_senders() {
+        let (mut table, start) = (FlaggedTable::default(), Instant::now());
         let posts = [
             (1, 0..10),
             (2, 0..1_100),
@@ -325,10 +325,10 @@ mod tests {
         for (round, (sender, tenants)) in (0..).zip(posts) {
             for tenant in tenants {
                 let (tenant, now) = (format!("{sender}-{tenant}"), start + round * LOG_INTERVAL);
-                add_from(sender, &mut ledger, &tenant, 1, now);
+                add_from(sender, &mut table, &tenant, 1, now);
             }
         }
-        let rows = ledger.rows(Viewer(None), start + 5 * LOG_INTERVAL);
+        let rows = table.rows(Viewer(None), start + 5 * LOG_INTERVAL);
         let tenants = || rows.iter().filter_map(|row| row.tenant.as_deref());
         let named = |sender| tenants().filter(|name| name.starts_with(sender)).count();
         assert_eq!(['1', '2', '3'].map(named), [20, 490, 490]);
@@ -337,19 +337,19 @@ mod tests {
 
     #[test]
     fn items_beyond_the_limit_lose_their_tenant_until_old_entries_have_gone() {
-        let (mut ledger, start) = (Ledger::default(), Instant::now());
+        let (mut table, start) = (FlaggedTable::default(), Instant::now());
         for tenant in 0..2 * ENTRIES_MAX {
-            add(&mut ledger, &tenant.to_string(), 1, start);
+            add(&mut table, &tenant.to_string(), 1, start);
         }
-        let rows = ledger.rows(Viewer(None), start);
+        let rows = table.rows(Viewer(None), start);
         assert_eq!(rows.len(), ENTRIES_MAX + 1);
         assert_eq!(
             rows.iter().map(|row| row.items).sum::<u64>(),
             2 * ENTRIES_MAX as u64
         );
-        assert_eq!(ledger.rows(Viewer(None), start + RETENTION), []);
-        add(&mut ledger, "new", 1, start + RETENTION);
-        let rows = ledger.rows(Viewer(None), start + RETENTION);
+        assert_eq!(table.rows(Viewer(None), start + RETENTION), []);
+        add(&mut table, "new", 1, start + RETENTION);
+        let rows = table.rows(Viewer(None), start + RETENTION);
         assert_eq!(
             Vec::from_iter(rows.iter().map(|row| row.tenant.as_deref())),
             [Some("new")]
