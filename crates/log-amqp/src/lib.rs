@@ -50,8 +50,10 @@ pub use options::{
     AccessSource, AmqpOptions, AmqpUrl, AmqpUrlError, BrokerAccess, BrokerHealth, HistoryCheck,
     HistoryVerdict, Layout, NamedCounters, PlacedReplica, QueueType,
 };
+/// The former name of [`HeardNode`].
+pub use peers::HeardNode as Sighting;
 pub use peers::{
-    AcrossPartitions, Announcement, ConflictDetector, Nodes, Role, ServiceClaim, Sighting,
+    AcrossPartitions, Announcement, ConflictDetector, HeardNode, Nodes, Role, ServiceClaim,
     Witnesses, cannot_complete, claims, may_be_bypassed, not_reached,
 };
 pub use publish::publisher::AmqpLog;

@@ -210,8 +210,8 @@ async fn check_stopped(
 
 /// Why a counter can't be removed; none if it can.
 fn why_needed(nodes: &Nodes, name: &CounterName) -> Option<String> {
-    for (node, sighting) in nodes {
-        let announcement = &sighting.announcement;
+    for (node, peer) in nodes {
+        let announcement = &peer.announcement;
         if announcement.role == Role::Counter && announcement.name == name.as_str() {
             return Some(format!(
                 "counter {name} is running ({}): stop it first",
@@ -362,10 +362,10 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
-    use crate::peers::{Announcement, Sighting};
+    use crate::peers::{Announcement, HeardNode};
 
-    fn node(role: Role, name: &str, named: &[&str]) -> Sighting {
-        Sighting {
+    fn node(role: Role, name: &str, named: &[&str]) -> HeardNode {
+        HeardNode {
             announcement: Announcement {
                 role,
                 name: name.to_owned(),

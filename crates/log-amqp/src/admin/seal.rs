@@ -49,7 +49,7 @@ pub async fn seal_cluster(
     presence.listening().await;
     sleep(options.presence_interval * LISTEN_INTERVALS).await;
     let mut heard = presence.nodes().borrow().as_ref().clone();
-    heard.retain(|_, sighting| !by.without.contains(&sighting.announcement.name));
+    heard.retain(|_, peer| !by.without.contains(&peer.announcement.name));
     drop(presence);
     // `--replace` skips this check: while the seal has another secret, no node can run with the new
     // one.
@@ -106,7 +106,7 @@ async fn announce_seal(options: &AmqpOptions, life: u64, nodes: &Nodes) -> Vec<S
 
 /// The names of the coordinators and counters that satisfy `is_wanted`.
 fn names(nodes: &Nodes, is_wanted: impl Fn(&Announcement) -> bool) -> BTreeSet<String> {
-    let nodes = nodes.values().map(|sighting| &sighting.announcement);
+    let nodes = nodes.values().map(|peer| &peer.announcement);
     let wanted = nodes.filter(|node| node.role != Role::Other && is_wanted(node));
     wanted.map(|node| node.name.clone()).collect()
 }
@@ -115,8 +115,8 @@ fn names(nodes: &Nodes, is_wanted: impl Fn(&Announcement) -> bool) -> BTreeSet<S
 fn why_not(nodes: &Nodes, now: Instant) -> Option<String> {
     let alive = nodes
         .values()
-        .filter(|sighting| now.duration_since(sighting.seen_at) < LIVENESS_TIMEOUT);
-    let alive: Vec<_> = alive.map(|sighting| &sighting.announcement).collect();
+        .filter(|peer| now.duration_since(peer.seen_at) < LIVENESS_TIMEOUT);
+    let alive: Vec<_> = alive.map(|peer| &peer.announcement).collect();
     if alive.is_empty() {
         return Some("no node announces itself: start the cluster first".to_owned());
     }
@@ -135,7 +135,7 @@ fn why_not(nodes: &Nodes, now: Instant) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::peers::Sighting;
+    use crate::peers::HeardNode;
 
     fn nodes(signed: &[bool]) -> Nodes {
         let node = |(index, &is_signed): (usize, &bool)| {
@@ -146,11 +146,11 @@ mod tests {
                 ..Announcement::default()
             };
             let seen_at = Instant::now();
-            let sighting = Sighting {
+            let peer = HeardNode {
                 announcement: announcement.into(),
                 seen_at,
             };
-            (index.to_string(), sighting)
+            (index.to_string(), peer)
         };
         signed.iter().enumerate().map(node).collect()
     }

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::startup::{Peers, judge_peers};
 use crate::discovery::presence::{LISTEN_INTERVALS, wait_for};
 use crate::options::AmqpOptions;
-use crate::peers::{Nodes, Sighting};
+use crate::peers::{HeardNode, Nodes};
 use headcount_model::CounterName;
 
 /// How long to wait for a peer to report its `started` marker before assuming that it has none.
@@ -30,9 +30,8 @@ pub(super) async fn listen(
         "listening for other counters before the first start"
     );
     let own = |nodes: &Arc<Nodes>| {
-        let heard = |sighting: &Sighting| {
-            sighting.announcement.name == name.as_str() && sighting.seen_at >= started
-        };
+        let heard =
+            |peer: &HeardNode| peer.announcement.name == name.as_str() && peer.seen_at >= started;
         nodes.values().any(heard)
     };
     wait_for(nodes, own).await;
@@ -41,7 +40,7 @@ pub(super) async fn listen(
     tokio::time::sleep(span).await;
     loop {
         let heard = Arc::clone(&nodes.borrow_and_update());
-        let mut peers = judge_peers(name, &heard, |sighting| sighting.seen_at.elapsed() < span);
+        let mut peers = judge_peers(name, &heard, |peer| peer.seen_at.elapsed() < span);
         if peers.unsure.is_some() && since.elapsed() > UNSURE_MAX {
             peers.older_than_broker = peers.older_than_broker.or(peers.unsure.take());
         }

@@ -396,7 +396,7 @@ impl Recorder {
     fn drop_unsigned(&self) {
         for nodes in [&self.all, &self.own] {
             nodes.send_modify(|nodes| {
-                Arc::make_mut(nodes).retain(|_, sighting| sighting.announcement.is_signed);
+                Arc::make_mut(nodes).retain(|_, peer| peer.announcement.is_signed);
             });
         }
     }

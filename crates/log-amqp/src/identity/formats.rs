@@ -125,7 +125,7 @@ impl FormatKeeper {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::peers::Sighting;
+    use crate::peers::HeardNode;
     use crate::peers::announcement::LIVENESS_TIMEOUT;
 
     const NEW: u8 = VERSION_READ_MAX;
@@ -155,7 +155,7 @@ mod tests {
         let announcement = announcement.into();
         nodes.insert(
             name.to_owned(),
-            Sighting {
+            HeardNode {
                 announcement,
                 seen_at,
             },

@@ -195,7 +195,7 @@ mod epoch {
 
 /// A node's last announcement and its time.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Sighting {
+pub struct HeardNode {
     /// The announcement, in an `Arc` because every incoming announcement clones the map of nodes.
     pub announcement: Arc<Announcement>,
     /// When the announcement arrived, by the runtime's clock.
@@ -203,13 +203,13 @@ pub struct Sighting {
 }
 
 /// The nodes that announced themselves, by their unique names.
-pub type Nodes = BTreeMap<String, Sighting>;
+pub type Nodes = BTreeMap<String, HeardNode>;
 
 /// The counters among `nodes`, sorted.
 pub(crate) fn known_counters(nodes: &Nodes) -> Vec<CounterName> {
     let counters = nodes
         .values()
-        .map(|sighting| &sighting.announcement)
+        .map(|peer| &peer.announcement)
         .filter(|announcement| announcement.role == Role::Counter);
     let mut names: Vec<_> = counters
         .filter_map(|announcement| CounterName::new(&announcement.name))
@@ -236,7 +236,7 @@ pub fn not_reached(
     let Some(since) = since.filter(|&since| now.duration_since(since) >= HEARD_ALL_AFTER) else {
         return Some("still listening for announcements of coordinators".to_owned());
     };
-    for Sighting {
+    for HeardNode {
         announcement: node,
         seen_at,
     } in coordinators_alive(nodes, now)
@@ -264,16 +264,16 @@ pub fn not_reached(
 /// queues.
 pub(crate) fn is_unnamed(nodes: &Nodes, counter: &CounterName, now: Instant) -> bool {
     coordinators_alive(nodes, now)
-        .map(|sighting| &sighting.announcement)
+        .map(|peer| &peer.announcement)
         .filter(|node| node.reaches.is_some())
         .any(|node| !includes(&node.named, counter) && !includes(&node.former, counter))
 }
 
 /// The coordinators that are presumed alive at `now`.
-pub(crate) fn coordinators_alive(nodes: &Nodes, now: Instant) -> impl Iterator<Item = &Sighting> {
-    nodes.values().filter(move |sighting| {
-        now.duration_since(sighting.seen_at) < LIVENESS_TIMEOUT
-            && sighting.announcement.role == Role::Coordinator
+pub(crate) fn coordinators_alive(nodes: &Nodes, now: Instant) -> impl Iterator<Item = &HeardNode> {
+    nodes.values().filter(move |peer| {
+        now.duration_since(peer.seen_at) < LIVENESS_TIMEOUT
+            && peer.announcement.role == Role::Coordinator
     })
 }
 
@@ -301,24 +301,24 @@ pub(crate) fn read(bytes: &[u8]) -> Option<AnnouncementMessage> {
 /// receiver began to listen. A counter's new incarnation replaces the previous one as soon as its
 /// announcement is known not to be a replay.
 pub(crate) fn note(nodes: &mut Nodes, message: AnnouncementMessage, since: Instant, now: Instant) {
-    nodes.retain(|node, sighting| {
-        let (known, new) = (&sighting.announcement, &message.announcement);
+    nodes.retain(|node, peer| {
+        let (known, new) = (&peer.announcement, &message.announcement);
         let before = (known.role, new.role) == (Role::Counter, Role::Counter)
             && known.name == new.name
             && *node != message.node
             && !new.is_unmet;
-        !before && now.duration_since(sighting.seen_at.max(since)) < SILENCE_MAX
+        !before && now.duration_since(peer.seen_at.max(since)) < SILENCE_MAX
     });
     if nodes.len() >= NODES_MAX && !nodes.contains_key(&message.node) {
-        let silent = nodes.iter().min_by_key(|(_, sighting)| sighting.seen_at);
+        let silent = nodes.iter().min_by_key(|(_, peer)| peer.seen_at);
         let silent = silent.map(|(node, _)| node.clone());
         silent.and_then(|node| nodes.remove(&node));
     }
-    let sighting = Sighting {
+    let peer = HeardNode {
         announcement: Arc::new(message.announcement),
         seen_at: now,
     };
-    nodes.insert(message.node, sighting);
+    nodes.insert(message.node, peer);
 }
 
 #[cfg(test)]

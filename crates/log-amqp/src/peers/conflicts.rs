@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::announcement::{Announcement, Nodes, Role, Sighting};
+use super::announcement::{Announcement, HeardNode, Nodes, Role};
 
 /// How long another node must keep announcing itself to count as a conflict. This tolerates the old
 /// process of a moved counter while it shuts down.
@@ -46,18 +46,18 @@ impl ConflictDetector {
     /// clusters.
     pub fn look(&mut self, everybody: &Nodes, now: Instant) -> Option<String> {
         let mut why = None;
-        for (node, sighting) in everybody {
-            let Some(conflict) = self.conflict(node, sighting, now) else {
+        for (node, peer) in everybody {
+            let Some(conflict) = self.conflict(node, peer, now) else {
                 continue;
             };
-            let seen_at = sighting.seen_at;
+            let seen_at = peer.seen_at;
             let (since, last) = self
                 .announced
                 .entry(node.clone())
                 .or_insert((seen_at, seen_at));
             *last = seen_at;
             let announced_for = seen_at.duration_since(*since);
-            let other = &sighting.announcement;
+            let other = &peer.announcement;
             let is_first = (other.started_at_ms, node) < (self.own.started_at_ms, &self.node);
             if announced_for >= ANNOUNCED_MIN && is_first {
                 why.get_or_insert(conflict);
@@ -71,9 +71,9 @@ impl ConflictDetector {
     }
 
     /// Why this node conflicts with another; none if it does not.
-    fn conflict(&self, node: &str, sighting: &Sighting, now: Instant) -> Option<String> {
-        let (own, other) = (&self.own, &sighting.announcement);
-        let is_silent = now.duration_since(sighting.seen_at) > SILENT_MAX;
+    fn conflict(&self, node: &str, peer: &HeardNode, now: Instant) -> Option<String> {
+        let (own, other) = (&self.own, &peer.announcement);
+        let is_silent = now.duration_since(peer.seen_at) > SILENT_MAX;
         if node == self.node || is_silent || other.is_unmet {
             return None;
         }
@@ -134,11 +134,11 @@ mod tests {
             let seen_at = start + Duration::from_secs(seconds);
             // Of two incarnations of a counter, the one that announces itself replaces the other.
             for (node, announcement) in [("they", &other), ("own", &own)] {
-                let sighting = Sighting {
+                let peer = HeardNode {
                     announcement: announcement.clone().into(),
                     seen_at,
                 };
-                let nodes = Nodes::from([(node.to_owned(), sighting)]);
+                let nodes = Nodes::from([(node.to_owned(), peer)]);
                 let seconds_left = ANNOUNCED_MIN.as_secs() - seconds;
                 assert!(why.is_none() || seconds_left == 0, "heard for long first");
                 why = why.or(detector.look(&nodes, seen_at));
@@ -199,11 +199,11 @@ mod tests {
             let own = node(Role::Counter, "c1", "a", 5);
             let mut detector = ConflictDetector::new("own".to_owned(), own);
             let mut look = |seen_at, now| {
-                let sighting = Sighting {
+                let peer = HeardNode {
                     announcement: node(Role::Counter, "c1", "a", 4).into(),
                     seen_at,
                 };
-                detector.look(&Nodes::from([("they".to_owned(), sighting)]), now)
+                detector.look(&Nodes::from([("they".to_owned(), peer)]), now)
             };
             assert_eq!(look(start, start), None);
             let last = start + ANNOUNCED_MIN;
@@ -219,11 +219,11 @@ mod tests {
         let start = Instant::now();
         let mut detector =
             ConflictDetector::new("own".to_owned(), node(Role::Counter, "c1", "a", 5));
-        let sighting = Sighting {
+        let peer = HeardNode {
             announcement: node(Role::Counter, "c1", "a", 4).into(),
             seen_at: start,
         };
-        let nodes = Nodes::from([("they".to_owned(), sighting)]);
+        let nodes = Nodes::from([("they".to_owned(), peer)]);
         for seconds in 0..10 {
             assert_eq!(
                 detector.look(&nodes, start + Duration::from_secs(seconds)),

@@ -8,7 +8,7 @@ mod seniority;
 pub(crate) mod service;
 mod witnesses;
 
-pub use announcement::{Announcement, Nodes, Role, ServiceClaim, Sighting, not_reached};
+pub use announcement::{Announcement, HeardNode, Nodes, Role, ServiceClaim, not_reached};
 pub use conflicts::ConflictDetector;
 pub use seniority::{cannot_complete, may_be_bypassed};
 pub use service::{AcrossPartitions, claims};

@@ -59,7 +59,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::peers::{Role, Sighting};
+    use crate::peers::{HeardNode, Role};
 
     /// A coordinator with these named counters, former ones, and queues that it reaches.
     fn coordinator([named, former, reaches]: [&str; 3], seen_at: Instant) -> Nodes {
@@ -71,11 +71,11 @@ mod tests {
             reaches: Some(names(reaches)),
             ..Announcement::default()
         });
-        let sighting = Sighting {
+        let heard_node = HeardNode {
             announcement,
             seen_at,
         };
-        [("k".to_owned(), sighting)].into()
+        [("k".to_owned(), heard_node)].into()
     }
 
     #[test]

@@ -624,9 +624,9 @@ impl Renaming {
 
 /// Whether counter `name` has announced itself at or after `since`.
 fn is_heard(nodes: &Nodes, name: &CounterName, since: Instant) -> bool {
-    nodes.values().any(|sighting| {
-        let node = &sighting.announcement;
+    nodes.values().any(|peer| {
+        let node = &peer.announcement;
         let is_match = node.role == Role::Counter && node.name == name.as_str();
-        is_match && !node.is_unmet && sighting.seen_at >= since
+        is_match && !node.is_unmet && peer.seen_at >= since
     })
 }

@@ -170,7 +170,7 @@ impl Keeper {
     async fn echo(&mut self, expected: impl Fn(&Announcement) -> bool) -> bool {
         let (mut nodes, life) = (self.shared.nodes.clone(), self.shared.life);
         let echo = wait_for(&mut nodes, |nodes| {
-            let mut heard = nodes.values().map(|sighting| &sighting.announcement);
+            let mut heard = nodes.values().map(|peer| &peer.announcement);
             heard.any(|node| Some(node.life) == life && expected(node))
         });
         timeout(ECHO_TIMEOUT, echo).await.is_ok()

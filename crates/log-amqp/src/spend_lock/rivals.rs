@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::SpendLock;
-use crate::peers::{Announcement, Nodes, Role, Sighting};
+use crate::peers::{Announcement, HeardNode, Nodes, Role};
 
 /// How long an announcement is believed. A holder that is silent for longer is challenged.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(5);
@@ -23,21 +23,21 @@ pub(super) enum Demand {
 }
 
 /// The other coordinators that were heard lately, unless they may be forged or replayed.
-pub(super) struct Rivals(Vec<Sighting>);
+pub(super) struct Rivals(Vec<HeardNode>);
 
 impl Rivals {
     pub(super) fn new(nodes: &Nodes, own: Option<u64>, has_secret: bool, now: Instant) -> Self {
-        let is_rival = |sighting: &&Sighting| {
-            let node = &sighting.announcement;
+        let is_rival = |peer: &&HeardNode| {
+            let node = &peer.announcement;
             let is_authentic = !node.is_unmet && (node.is_signed || !has_secret);
-            let is_recent = now.duration_since(sighting.seen_at) < SILENCE_MAX;
+            let is_recent = now.duration_since(peer.seen_at) < SILENCE_MAX;
             node.role == Role::Coordinator && Some(node.life) != own && is_authentic && is_recent
         };
         Self(nodes.values().filter(is_rival).cloned().collect())
     }
 
     fn announcements(&self) -> impl Iterator<Item = &Announcement> {
-        self.0.iter().map(|sighting| &*sighting.announcement)
+        self.0.iter().map(|peer| &*peer.announcement)
     }
 
     pub(super) fn has(&self, life: u64) -> bool {
@@ -45,10 +45,10 @@ impl Rivals {
     }
 
     /// The latest announcement of the lock.
-    pub(super) fn holder(&self) -> Option<&Sighting> {
+    pub(super) fn holder(&self) -> Option<&HeardNode> {
         let claims = self.0.iter();
-        let claims = claims.filter(|sighting| sighting.announcement.holds_spend_lock);
-        claims.max_by_key(|sighting| sighting.seen_at)
+        let claims = claims.filter(|peer| peer.announcement.holds_spend_lock);
+        claims.max_by_key(|peer| peer.seen_at)
     }
 
     /// Whether a rival holds the lock, or is about to take it.
@@ -101,12 +101,12 @@ mod tests {
             ..Announcement::default()
         };
         change(&mut node);
-        let sighting = Sighting {
+        let peer = HeardNode {
             announcement: node.into(),
             seen_at: Instant::now(),
         };
-        let now = sighting.seen_at + Duration::from_secs(age_s);
-        Rivals::new(&[("n".to_owned(), sighting)].into(), Some(1), true, now)
+        let now = peer.seen_at + Duration::from_secs(age_s);
+        Rivals::new(&[("n".to_owned(), peer)].into(), Some(1), true, now)
     }
 
     #[test]

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::rivals::Rivals;
-use crate::peers::{Nodes, Sighting};
+use crate::peers::{HeardNode, Nodes};
 
 /// After this time, a holder has missed an announcement and is late with the next.
 const SILENT_AFTER: Duration = Duration::from_secs(2);
@@ -15,7 +15,7 @@ const SILENCE_SHOWN: Duration = Duration::from_secs(60);
 
 /// The last announcement of another coordinator's lock, until that lock is released or taken over.
 #[derive(Default)]
-pub(super) struct LastHolder(Option<Sighting>);
+pub(super) struct LastHolder(Option<HeardNode>);
 
 impl LastHolder {
     pub(super) fn observe(&mut self, rivals: &Rivals, is_own_tenure: bool) {
@@ -71,11 +71,11 @@ mod tests {
                 holds_spend_lock: holds,
                 ..Announcement::default()
             };
-            let sighting = Sighting {
+            let peer = HeardNode {
                 announcement: node.into(),
                 seen_at: at(at_s),
             };
-            (name.to_owned(), sighting)
+            (name.to_owned(), peer)
         });
         let nodes: Nodes = nodes.collect();
         last.observe(&Rivals::new(&nodes, None, false, at(now_s)), false);

@@ -7,7 +7,7 @@
 
 use crate::identity::generation::QueueContent;
 use crate::identity::sealing::SEALED_WITH_OTHER_SECRET;
-use crate::peers::{Nodes, Role, Sighting};
+use crate::peers::{HeardNode, Nodes, Role};
 use headcount_log::StoreStatus;
 use headcount_model::{CounterName, Generation};
 
@@ -272,11 +272,11 @@ fn lose(why: String) -> Decision {
 pub(super) fn judge_peers(
     name: &CounterName,
     nodes: &Nodes,
-    is_fresh: impl Fn(&Sighting) -> bool,
+    is_fresh: impl Fn(&HeardNode) -> bool,
 ) -> Peers {
     let mut peers = Peers::default();
-    let fresh = nodes.values().filter(|sighting| is_fresh(sighting));
-    for announcement in fresh.map(|sighting| &sighting.announcement) {
+    let fresh = nodes.values().filter(|peer| is_fresh(peer));
+    for announcement in fresh.map(|peer| &peer.announcement) {
         if announcement.role != Role::Counter || announcement.name == name.as_str() {
             continue;
         }

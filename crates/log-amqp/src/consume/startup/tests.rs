@@ -174,7 +174,7 @@ fn a_peer_that_has_started_does_not_disqualify() {
         holds_position: true,
         ..Announcement::default()
     };
-    let heard = Sighting {
+    let heard = HeardNode {
         announcement: started.into(),
         seen_at: Instant::now(),
     };
@@ -314,7 +314,7 @@ fn an_adopted_store_stays_whole_whoever_has_started() {
 #[test]
 fn only_fresh_counters_other_than_oneself_are_peers() {
     let now = Instant::now();
-    let sighting = |name: &str, role, started, holds_position| Sighting {
+    let peer = |name: &str, role, started, holds_position| HeardNode {
         announcement: Announcement {
             role,
             name: name.to_owned(),
@@ -326,25 +326,16 @@ fn only_fresh_counters_other_than_oneself_are_peers() {
         seen_at: now,
     };
     let mut nodes = Nodes::default();
-    nodes.insert(
-        "1".to_owned(),
-        sighting("c1", Role::Counter, Some(false), true),
-    );
-    nodes.insert("2".to_owned(), sighting("k", Role::Coordinator, None, true));
+    nodes.insert("1".to_owned(), peer("c1", Role::Counter, Some(false), true));
+    nodes.insert("2".to_owned(), peer("k", Role::Coordinator, None, true));
     nodes.insert(
         "3".to_owned(),
-        sighting("c3", Role::Counter, Some(false), false),
+        peer("c3", Role::Counter, Some(false), false),
     );
     assert_eq!(judge_peers(&name(), &nodes, |_| true), Peers::default());
-    nodes.insert(
-        "4".to_owned(),
-        sighting("c4", Role::Counter, Some(true), true),
-    );
-    nodes.insert(
-        "5".to_owned(),
-        sighting("c5", Role::Counter, Some(false), true),
-    );
-    nodes.insert("6".to_owned(), sighting("c6", Role::Counter, None, false));
+    nodes.insert("4".to_owned(), peer("c4", Role::Counter, Some(true), true));
+    nodes.insert("5".to_owned(), peer("c5", Role::Counter, Some(false), true));
+    nodes.insert("6".to_owned(), peer("c6", Role::Counter, None, false));
     let expected = Peers {
         older_than_broker: Some("c5".to_owned()),
         unsure: Some("c6".to_owned()),
