@@ -35,9 +35,18 @@ pub(super) fn wait_max(bytes: u64, timeout: Duration) -> Duration {
     slowest_time(bytes).min(WAIT_MAX).min(timeout / 3)
 }
 
+/// Which waiting posts pass first, whenever they are due.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Priority {
+    /// Overtakes the posts of the senders that have caused the backlog.
+    First,
+    Normal,
+}
+
 /// A waiting post. Posts pass in this order, so a short post overtakes the posts of a backfill.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct WaitKey {
+    priority: Priority,
     /// The post's arrival plus its [`slowest_time`], like the finish time of fair queueing.
     due: Instant,
     arrival: u64,
@@ -98,9 +107,16 @@ impl<P: Clone, W> Backlog<P, W> {
     }
 
     /// Holds a post until there is room, or until it is [withdrawn](Self::withdraw).
-    pub(super) fn hold(&mut self, bytes: u64, due: Instant, waker: W) -> WaitKey {
+    pub(super) fn hold(
+        &mut self,
+        bytes: u64,
+        priority: Priority,
+        due: Instant,
+        waker: W,
+    ) -> WaitKey {
         self.arrivals += 1;
         let key = WaitKey {
+            priority,
             due,
             arrival: self.arrivals,
         };
@@ -182,14 +198,25 @@ mod tests {
         backlog.pass(WINDOW_BYTES);
         assert!(backlog.note_appended(WINDOW_BYTES, || ()));
         let after = |seconds| now + Duration::from_secs(seconds);
-        backlog.hold(WINDOW_BYTES, after(2), "first large");
-        backlog.hold(WINDOW_BYTES, after(2), "second large");
-        backlog.hold(1, after(1), "short");
+        backlog.hold(WINDOW_BYTES, Priority::Normal, after(2), "first large");
+        backlog.hold(WINDOW_BYTES, Priority::Normal, after(2), "second large");
+        backlog.hold(1, Priority::Normal, after(1), "short");
         let milestone = backlog.next_milestone().expect("a milestone");
         let mut note = |progress| backlog.note_progress(&milestone, progress);
         assert!(note(Progress::Behind).is_empty());
         assert_eq!(note(Progress::Applied), ["short", "first large"]);
         assert_eq!(backlog.set_stalled(true), ["second large"]);
+    }
+
+    #[test]
+    fn priority_orders_posts_before_their_due_time_does() {
+        let (mut backlog, now) = (Backlog::<(), _>::new(), Instant::now());
+        let after_days = |days: u64| now + Duration::from_secs(days * 86_400);
+        backlog.hold(1, Priority::Normal, now, "normal");
+        backlog.hold(1, Priority::First, after_days(2), "first, due later");
+        backlog.hold(1, Priority::First, after_days(1), "first");
+        let passed = backlog.set_stalled(true);
+        assert_eq!(passed, ["first", "first, due later", "normal"]);
     }
 
     #[derive(Debug, Clone)]
@@ -223,7 +250,9 @@ mod tests {
                         backlog.pass(bytes);
                         appending.push_back(bytes);
                     }
-                    Step::Arrive(bytes) => keys.push(backlog.hold(bytes, Instant::now(), bytes)),
+                    Step::Arrive(bytes) => {
+                        keys.push(backlog.hold(bytes, Priority::Normal, Instant::now(), bytes));
+                    }
                     Step::GiveUp => _ = keys.pop().map(|key| backlog.withdraw(key)),
                     Step::Append => {
                         let bytes = appending.pop_front().unwrap_or(0);

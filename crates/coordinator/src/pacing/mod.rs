@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::Coordinator;
 use crate::write::batcher::gathered_bytes;
-use backlog::{Backlog, Progress, WaitKey};
+use backlog::{Backlog, Priority, Progress, WaitKey};
 use headcount_model::{GroupedItems, Sequence, item_count};
 use headcount_runtime::supervisor::{Ended, Task};
 use headcount_telemetry as telemetry;
@@ -28,10 +28,6 @@ use probe::{LastCommits, PROBE_WAIT, probe};
 /// Posts up to this size, about 150 readings, have a window of their own. So live traffic, such as
 /// a client's settlements, does not wait for a backfill.
 const SMALL_BYTES_MAX: u64 = 16 << 10;
-
-/// How far a post that goes first is ahead in the order of waiting posts. It exceeds the time that
-/// is allowed for the size of any post.
-const HEAD_START: Duration = Duration::from_secs(3_600);
 
 /// The last confirmed sequence of each partition.
 type LogEnd = Arc<[Sequence]>;
@@ -59,8 +55,7 @@ struct Lane {
 pub(crate) struct Paced<'p> {
     lane: &'p Arc<Lane>,
     bytes: u64,
-    /// Whether the post overtakes those of the senders that have caused the backlog.
-    pub goes_first: bool,
+    pub priority: Priority,
 }
 
 /// A post's bytes in the backlog. Dropping this withdraws a waiting post, or ends its append.
@@ -102,7 +97,7 @@ impl Pacer {
         Some(Paced {
             lane,
             bytes,
-            goes_first: false,
+            priority: Priority::Normal,
         })
     }
 }
@@ -121,25 +116,20 @@ impl Paced<'_> {
         let Self {
             lane,
             bytes,
-            goes_first,
+            priority,
         } = self;
         let began = Instant::now();
-        let behind = if goes_first {
-            Duration::ZERO
-        } else {
-            HEAD_START
-        };
-        let due = began + backlog::slowest_time(bytes) + behind;
+        let due = began + backlog::slowest_time(bytes);
         let deadline = began + backlog::wait_max(bytes, timeout);
         if may_hold {
-            let _entry = lane.wait_for_room(bytes, due, deadline).await;
+            let _entry = lane.wait_for_room(bytes, priority, due, deadline).await;
             return append(timeout.saturating_sub(began.elapsed())).await;
         }
         let entry = lane.pass_at_once(bytes);
         let appended = append(timeout).await?;
         drop(entry);
         // The bytes are in the backlog already.
-        lane.wait_for_room(0, due, deadline).await;
+        lane.wait_for_room(0, priority, due, deadline).await;
         Ok(appended)
     }
 }
@@ -158,6 +148,7 @@ impl Lane {
     async fn wait_for_room<'l>(
         self: &'l Arc<Self>,
         bytes: u64,
+        priority: Priority,
         due: Instant,
         deadline: Instant,
     ) -> Entry<'l> {
@@ -174,7 +165,7 @@ impl Lane {
                 return entry;
             }
             let (waker, woken) = oneshot::channel();
-            (backlog.hold(bytes, due, waker), woken)
+            (backlog.hold(bytes, priority, due, waker), woken)
         };
         entry.waiting = Some(key);
         let _ = timeout_at(deadline, woken).await;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::PartitionedCoordinator;
+use crate::pacing::backlog::Priority;
 use crate::pacing::{Paced, Pacer};
 use crate::write::admission::{Origin, Ticket};
 use crate::{Receipt, Sender, WriteError};
@@ -129,7 +130,9 @@ impl PartitionedCoordinator {
         let tickets = || admitted.iter().map(|share| &share.ticket);
         // Waiting posts must not use up the limits, or other posts and spends would be rejected.
         let may_hold = tickets().all(Ticket::leaves_half);
-        paced.goes_first = tickets().any(Ticket::is_of_minor_sender);
+        if tickets().any(Ticket::is_of_minor_sender) {
+            paced.priority = Priority::First;
+        }
         let append = |timeout| self.append(admitted, timeout);
         paced.append(may_hold, timeout, append).await
     }
