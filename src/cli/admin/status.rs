@@ -37,7 +37,8 @@ const OUTGROWN: &str =
     "its ids have outgrown memory-mb, so new ones cost disk reads and posts are slower";
 const CONFLICTING: &str = "repeated an id with other values or dimensions, and only one of each \
     counts; to correct a reading, send a greater revision";
-/// The prefix of the reason that a counter reports while waiting for a backup's history.
+/// The prefix of the reason that a counter reports while waiting for a backup's history. No
+/// release sends a code with a reason, so [`headcount_model::NOT_RESTORED`] must keep this prefix.
 const NOT_RESTORED: &str = "not restored";
 /// The state that is shown for a counter whose status is late because of a backlog.
 const BUSY: &str = "busy";

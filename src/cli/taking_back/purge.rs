@@ -19,7 +19,8 @@ use indicatif::HumanCount;
 /// The first pause between requests for the progress; it doubles.
 const POLL_MIN: Duration = Duration::from_millis(20);
 const POLL_MAX: Duration = Duration::from_secs(1);
-/// The substring that identifies a purge's out-of-space error.
+/// The substring that identifies a purge's out-of-space error. No release sends a code with a
+/// purge's problem, so the store must keep these words.
 const NO_ROOM: &str = "it lacks about";
 
 const PURGED_TENANTS: &str = "Purged the erased tenants, if any. Earlier backups still have them.\n\
