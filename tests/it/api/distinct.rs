@@ -76,7 +76,7 @@ async fn table(node: &Node) -> Vec<Vec<u128>> {
     pages[..1].iter().chain(groups).map(row).collect()
 }
 
-/// All pages of an invoice run of users, as `tenant=total` and `model:total`.
+/// All pages of the live totals of users, as `tenant=total` and `model:total`.
 async fn invoiced(node: &Node, rest: &str) -> Vec<String> {
     let mut lines = Vec::new();
     for page in pages(node, &format!("/meters/cost?{USERS}&{rest}"), "").await {

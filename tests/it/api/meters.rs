@@ -230,7 +230,7 @@ async fn a_path_that_no_reading_has_is_flagged_and_a_revision_may_be_a_time() {
     assert!(node.get("/flagged").await.text.contains("missing-path"));
 }
 
-/// The totals of the tenants and groups of an invoice run, in their order.
+/// The live totals of the tenants and groups, in their order.
 fn shown(pages: &[Value]) -> Vec<Value> {
     let entries = pages
         .iter()
