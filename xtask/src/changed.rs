@@ -102,15 +102,16 @@ fn matches(pattern: &str, path: &str) -> bool {
     }
 }
 
+/// The names of the stages that test a path, some of them repeatedly.
+pub fn stages_of(path: &str) -> impl Iterator<Item = &'static str> {
+    let is_matched = move |patterns: &str| patterns.split(' ').any(|it| matches(it, path));
+    let rules = RULES.iter().filter(move |rule| is_matched(rule.0));
+    rules.flat_map(|rule| rule.1.split(' ')).chain([ALWAYS])
+}
+
 /// The names of the stages that test these paths.
 pub fn stages<'a>(paths: impl IntoIterator<Item = &'a str>) -> BTreeSet<&'static str> {
-    let of_path = |path| {
-        let is_matched = move |patterns: &str| patterns.split(' ').any(|it| matches(it, path));
-        let rules = RULES.iter().filter(move |rule| is_matched(rule.0));
-        rules.map(|rule| rule.1).chain([ALWAYS])
-    };
-    let lists = paths.into_iter().flat_map(of_path);
-    lists.flat_map(|list| list.split(' ')).collect()
+    paths.into_iter().flat_map(stages_of).collect()
 }
 
 /// The paths that differ from the last common commit with `base`, with those that git does not

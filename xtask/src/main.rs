@@ -12,6 +12,7 @@
 
 mod bench;
 mod changed;
+mod checklist;
 mod cluster;
 mod dist;
 mod instructions;
@@ -78,6 +79,8 @@ enum Task {
     Scale,
     /// Seed known faults, and check that a test or the simulator finds each
     Mutants(mutants::Options),
+    /// Write the report of all stages and mutants from their recorded runs; fail if one is open
+    Checklist,
     /// Break every part of a running cluster, check what its clients see, and write a report
     Torture(torture::Options),
     /// Follow each procedure of the manual on a real cluster, and write a report
@@ -105,6 +108,7 @@ fn main() -> ExitCode {
         Task::Macos { options } => macos::run(&workspace, &options),
         Task::Scale => scale(&workspace),
         Task::Mutants(options) => mutants::run(&workspace, &options),
+        Task::Checklist => publish_checklist(&workspace),
         Task::Torture(options) => torture::run(&workspace, &options),
         Task::Procedures(options) => procedures::run(&workspace, &options),
         Task::Bench(options) => bench::run(&workspace, &options),
@@ -116,6 +120,11 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+fn publish_checklist(workspace: &Workspace) -> Result<(), String> {
+    let how = stages::How::default();
+    checklist::publish(workspace, &stages::all(&how), &mutants::all(workspace)?)
 }
 
 /// Builds the simulator and runs it. Its directory has the compiler's flags that it needs.

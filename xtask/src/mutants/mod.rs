@@ -15,15 +15,18 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 
+use crate::checklist::{self, Checklist, Entry, Outcome, Subject};
 use crate::workspace::{Workspace, run as run_command};
 use patch::{Killer, Mutant};
 use report::{FIRST_SEED, Fate, Finder, Judged};
 use scratch::Scratch;
 
-/// The page that has the summary.
-const SUMMARY: &str = "docs/testing/README.md";
 /// Timeout of a build, and of a killer.
 const LIMIT: Duration = Duration::from_secs(30 * 60);
+
+/// The mutants of a round share one build of the unchanged code, and are recorded after that check.
+/// An interruption loses at most one round.
+const ROUND_MUTANTS_MAX: usize = 12;
 
 /// What `cargo xtask mutants` is asked for.
 #[derive(Debug, Args)]
@@ -33,48 +36,87 @@ pub struct Options {
     /// Only check that each patch still applies to the working tree
     #[arg(long)]
     only_check: bool,
+    #[command(flatten)]
+    checklist: checklist::Options,
 }
 
-/// Runs the mutants. A run of all renews the summary.
+/// Runs the mutants, and records what became of each.
 ///
 /// # Errors
-/// A mutant survives or could not be decided, or a killer fails without its mutant.
+/// A mutant survives, could not be decided or did not fit, or a killer fails without its mutant.
 pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
     if options.only_check {
         let mut tidy = Command::new("cargo");
         tidy.args(["test", "--locked", "--test", "tidy", "each_mutant"]);
         return run_command(tidy.current_dir(&workspace.root), LIMIT);
     }
-    let commit = workspace.commit();
-    let mutants = patch::read(&workspace.root, &options.names)?;
+    let checklist = Checklist::open(workspace, &options.checklist)?;
+    let mut waiting = patch::read(&workspace.root, &options.names)?;
+    for run in checklist.remove_passed(&mut waiting) {
+        println!("{}: found earlier, at {}", run.subject.name(), run.commit);
+    }
     let bench = Bench::new(workspace)?;
-    let mut all = Vec::new();
-    for mutant in mutants {
-        let judged = bench.judge(mutant)?;
-        println!("{}: {}", judged.mutant.name, report::tell(&judged));
-        all.push(judged);
+    let mut alive = Vec::new();
+    while let round @ [_, ..] = &*take_round(&mut waiting, &checklist) {
+        let start = checklist.start();
+        for judged in bench.judge_all(round)? {
+            let (mutant, details) = (&judged.mutant, report::details(&judged.fate));
+            let (outcome, words) = match judged.fate {
+                Fate::Killed(_) => (Outcome::Passed, "found by"),
+                Fate::Survived | Fate::Undecided(_) => (Outcome::Failed, "NOT FOUND"),
+            };
+            println!("{}: {words} {details}", mutant.name);
+            checklist.record(&start, mutant, judged.duration, outcome, vec![details])?;
+            alive.extend((outcome == Outcome::Failed).then_some(judged.mutant.name));
+        }
     }
-    bench.check_killers(&all)?;
-    if options.names.is_empty() {
-        let path = workspace.root.join(SUMMARY);
-        let page =
-            fs::read_to_string(&path).map_err(|why| format!("can't read {SUMMARY}: {why}"))?;
-        let page = report::replace_summary(&page, &report::markdown(&all, &commit))
-            .ok_or_else(|| format!("{SUMMARY} lacks the markers around the summary"))?;
-        fs::write(path, page).map_err(|why| format!("can't write {SUMMARY}: {why}"))?;
+    match (&*alive.join(", "), waiting.len()) {
+        ("", 0) => Ok(()),
+        ("", left) => Err(format!(
+            "no time was left for {left} mutants; continue with --resume"
+        )),
+        (alive, _) => Err(format!(
+            "not found: {alive}; write a test that finds each, or remove those that change nothing \
+             that anybody can observe"
+        )),
     }
-    let alive = all
-        .iter()
-        .filter(|judged| !matches!(judged.fate, Fate::Killed(_)));
-    let alive: Vec<&str> = alive.map(|judged| judged.mutant.name.as_str()).collect();
-    if alive.is_empty() {
-        Ok(())
-    } else {
-        Err(format!(
-            "not found: {}; write a test that finds each, or remove those that change nothing that \
-             anybody can observe",
-            alive.join(", ")
-        ))
+}
+
+/// All mutants by name, for the checklist.
+///
+/// # Errors
+/// A patch is invalid.
+pub fn all(workspace: &Workspace) -> Result<Vec<impl Entry + use<>>, String> {
+    let mut mutants = patch::read(&workspace.root, &[])?;
+    mutants.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(mutants)
+}
+
+/// Takes the next mutants that together end within `--minutes`.
+fn take_round(waiting: &mut Vec<Mutant>, checklist: &Checklist) -> Vec<Mutant> {
+    let mut total = Duration::ZERO;
+    let fitting = waiting.extract_if(.., |mutant| {
+        let duration = checklist.duration(mutant);
+        let has_time = checklist.has_time_for(total + duration);
+        if has_time {
+            total += duration;
+        }
+        has_time
+    });
+    fitting.take(ROUND_MUTANTS_MAX).collect()
+}
+
+impl Entry for Mutant {
+    fn subject(&self) -> Subject {
+        Subject::Mutant(self.name.clone())
+    }
+
+    fn depends_on(&self, path: &str) -> bool {
+        self.is_touched_by(path)
+    }
+
+    fn timeout(&self) -> Duration {
+        LIMIT
     }
 }
 
@@ -99,24 +141,41 @@ impl Bench {
         })
     }
 
+    /// Judges mutants, and then checks that whatever killed one passes without it.
+    fn judge_all(&self, mutants: &[Mutant]) -> Result<Vec<Judged>, String> {
+        let judged = mutants.iter().map(|mutant| self.judge(mutant.clone()));
+        let mut all = judged.collect::<Result<Vec<_>, _>>()?;
+        self.scratch.renew()?;
+        let mut checked = BTreeSet::new();
+        for judged in &mut all {
+            let options = match judged.fate {
+                Fate::Killed(Finder::Test(_)) => Vec::new(),
+                Fate::Killed(Finder::Seed(seed)) => simulation(1, seed),
+                Fate::Survived | Fate::Undecided(_) => continue,
+            };
+            if checked.insert((judged.mutant.killer.clone(), options.clone())) {
+                let begun = Instant::now();
+                self.check_killer(&judged.mutant, options)?;
+                judged.duration += begun.elapsed();
+            }
+        }
+        Ok(all)
+    }
+
     /// Seeds one fault and runs its killer.
     fn judge(&self, mutant: Mutant) -> Result<Judged, String> {
-        let name = &mutant.name;
+        let (name, begun) = (&mutant.name, Instant::now());
         self.scratch.renew()?;
         self.scratch
             .apply(&self.patches.join(format!("{name}.patch")))?;
-        let (fate, seconds) = match self.build(name, &mutant.killer) {
-            Err(_) => (Fate::Undecided("it does not build".to_owned()), 0.0),
-            Ok(()) => {
-                let begun = Instant::now();
-                let fate = self.fate(name, &mutant.killer)?;
-                (fate, begun.elapsed().as_secs_f64())
-            }
+        let fate = match self.build(name, &mutant.killer) {
+            Err(_) => Fate::Undecided("it does not build".to_owned()),
+            Ok(()) => self.fate(name, &mutant.killer)?,
         };
         Ok(Judged {
             mutant,
             fate,
-            seconds,
+            duration: begun.elapsed(),
         })
     }
 
@@ -125,38 +184,27 @@ impl Bench {
             Killer::Test(_) => Vec::new(),
             Killer::Simulator(seeds, _) => simulation(*seeds, FIRST_SEED),
         };
-        let Err(why) = self.logged(name, self.cargo(killer).args(options)) else {
+        if self.logged(name, self.cargo(killer).args(options)).is_ok() {
             return Ok(Fate::Survived);
-        };
+        }
         let log = fs::read(self.log(name)).map_err(|why| format!("can't read a log: {why}"))?;
         let found = report::finder(killer, &String::from_utf8_lossy(&log));
-        Ok(found.map_or(Fate::Undecided(why), Fate::Killed))
+        Ok(found.map_or(
+            Fate::Undecided("its killer fails without a verdict".into()),
+            Fate::Killed,
+        ))
     }
 
-    /// Checks that everything that killed a mutant passes without one.
-    fn check_killers(&self, all: &[Judged]) -> Result<(), String> {
-        self.scratch.renew()?;
-        let name = "without a mutant";
-        let mut checked = BTreeSet::new();
-        for Judged { mutant, fate, .. } in all {
-            let options = match fate {
-                Fate::Killed(Finder::Test(_)) => Vec::new(),
-                Fate::Killed(Finder::Seed(seed)) => simulation(1, *seed),
-                Fate::Survived | Fate::Undecided(_) => continue,
-            };
-            let killer = &mutant.killer;
-            if !checked.insert((killer, options.clone())) {
-                continue;
-            }
-            self.build(name, killer)
-                .and_then(|()| self.logged(name, self.cargo(killer).args(options)))
-                .map_err(|why| {
-                    let (name, log) = (&mutant.name, self.log(name));
-                    let log = log.display();
-                    format!("the killer of {name} fails without it too: {why}; see {log}")
-                })?;
-        }
-        Ok(())
+    /// Runs a mutant's killer on the unchanged code.
+    fn check_killer(&self, mutant: &Mutant, options: Vec<String>) -> Result<(), String> {
+        let (name, killer) = ("without a mutant", &mutant.killer);
+        self.build(name, killer)
+            .and_then(|()| self.logged(name, self.cargo(killer).args(options)))
+            .map_err(|why| {
+                let (name, log) = (&mutant.name, self.log(name));
+                let log = log.display();
+                format!("the killer of {name} fails without it too: {why}; see {log}")
+            })
     }
 
     fn build(&self, name: &str, killer: &Killer) -> Result<(), String> {

@@ -33,6 +33,28 @@ pub struct Mutant {
     pub files: Vec<String>,
 }
 
+impl Mutant {
+    /// Whether a change to this file calls for another run: the patch, a crate that it changes, or
+    /// the code of its killer.
+    pub fn is_touched_by(&self, path: &str) -> bool {
+        let of_killer = match &self.killer {
+            Killer::Simulator(..) => Some("testing/simulator/".to_owned()),
+            Killer::Test(arguments) => arguments.windows(2).find_map(|pair| match &*pair[0] {
+                "--test" => Some(format!("tests/{}", pair[1])),
+                "--package" => Some(pair[1].replace("headcount-", "crates/") + "/"),
+                _ => None,
+            }),
+        };
+        let crates = self.files.iter().filter_map(|file| {
+            let (directory, _) = file.split_once("src/")?;
+            Some(format!("{directory}src/"))
+        });
+        let patch = format!("{DIRECTORY}/{}.patch", self.name);
+        let mut prefixes = crates.chain(of_killer).chain([patch]);
+        prefixes.any(|prefix| path.starts_with(&prefix))
+    }
+}
+
 /// Reads all mutants, or those with these names. Mutants that change the same files and have the
 /// same kind of killer follow each other, so that less is built again.
 ///
@@ -128,5 +150,23 @@ mod tests {
         assert_eq!(killer("sim many"), None);
         assert_eq!(killer("nobody"), None);
         assert_eq!(parse("a", &text.replace("Breaks: ", "")), None);
+    }
+
+    #[test]
+    fn a_mutant_is_touched_by_its_patch_its_crate_and_its_killer() {
+        for (killer, of_killer) in [
+            ("sim", "testing/simulator/src/main.rs"),
+            ("test --test it a", "tests/it/main.rs"),
+            ("test --package headcount-rpc --lib", "crates/rpc/src/a.rs"),
+        ] {
+            let text = format!("A.\nBreaks: b.\nKiller: {killer}\n+++ b/crates/log/src/a/b.rs");
+            let mutant = parse("a", &text).expect("valid");
+            for path in ["testing/mutants/a.patch", "crates/log/src/c.rs", of_killer] {
+                assert!(mutant.is_touched_by(path), "{killer}: {path}");
+            }
+            for path in ["testing/mutants/b.patch", "crates/rpc-client/src/a.rs"] {
+                assert!(!mutant.is_touched_by(path), "{killer}: {path}");
+            }
+        }
     }
 }

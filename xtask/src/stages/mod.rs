@@ -3,25 +3,15 @@
 //! Invariant: `test` compiles the workspace once, `check` has the rest of CI, and `--all` has every
 //! stage. All stages use the committed lock files, and the committed corpus is not changed.
 
-use std::fmt::Write as _;
-use std::path::Path;
-use std::time::{Duration, Instant};
-use std::{fs, process, thread};
+mod run;
 
 use clap::Args;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
-use headcount_testkit::{ports, skipped};
 
 use self::Level::{All, Check, Test};
-use crate::tools::{self, Missing};
-use crate::workspace::{Workspace, run as run_command};
-use crate::{changed, releases};
-
-/// Timeout of a stage. The slowest is `cluster-all`, on two cores.
-const LIMIT: Duration = Duration::from_secs(2 * 60 * 60);
-
-/// The timeout with `--long`.
-const LONG_LIMIT: Duration = Duration::from_secs(8 * 60 * 60);
+use crate::workspace::Workspace;
+use crate::{changed, checklist};
+use run::Chosen;
 
 /// What `cargo xtask test` is asked for.
 #[derive(Debug, Args)]
@@ -44,7 +34,7 @@ pub struct Options {
 }
 
 /// How stages are run.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub struct How {
     /// Install the tools that are missing (also when CI is set)
     #[arg(long)]
@@ -56,6 +46,11 @@ pub struct How {
     /// [default: depends on the stage]
     #[arg(long, value_name = "VERSION", value_parser = ["system", "4"])]
     broker: Option<String>,
+    /// Go on with the next stage after a failure
+    #[arg(long)]
+    keep_going: bool,
+    #[command(flatten)]
+    checklist: checklist::Options,
 }
 
 impl How {
@@ -211,81 +206,13 @@ pub fn check(workspace: &Workspace, how: &How) -> Result<(), String> {
     run(workspace, how, |(_, level, _)| *level == Check)
 }
 
-/// Runs the chosen stages until one fails, and prints how long each took, and what was skipped.
 fn run(workspace: &Workspace, how: &How, chooses: impl Fn(&Stage) -> bool) -> Result<(), String> {
-    let stages = Vec::from_iter(STAGES.into_iter().filter(chooses));
-    let needed: Vec<_> = stages.iter().flat_map(|stage| how.tools(stage)).collect();
-    tools::prepare(workspace, &["cc"], how.install)?;
-    let missing = Missing::find(workspace, &needed, how.install)?;
-    let skips = workspace.target.join(format!("skipped-{}", process::id()));
-    let mut table = String::new();
-    let outcome = run_while_installing(
-        &stages,
-        || missing.install(workspace),
-        |stage @ (name, ..)| {
-            let begun = Instant::now();
-            let outcome = run_stage(workspace, how, stage, &skips);
-            let told = if outcome.is_ok() { "passed" } else { "FAILED" };
-            let seconds = begun.elapsed().as_secs_f64();
-            // Writing to a `String` can't fail.
-            let _ = writeln!(table, "{name:<16} {seconds:>9.1} s  {told}");
-            outcome.map_err(|_| format!("stage {name} failed; the details are above"))
-        },
-    );
-    let skipped = fs::read_to_string(&skips).unwrap_or_default();
-    let _ = fs::remove_file(skips);
-    println!("\n{table}{}", skipped_summary(&skipped));
-    outcome
+    run::run(workspace, how, STAGES.into_iter().filter(chooses).collect())
 }
 
-/// Runs `stages` in order. The first stage that needs a tool waits for `install`. A failure waits
-/// too, because an interrupted package manager needs a repair.
-fn run_while_installing(
-    stages: &[Stage],
-    install: impl FnOnce() -> Result<(), String> + Send,
-    mut run: impl FnMut(&Stage) -> Result<(), String>,
-) -> Result<(), String> {
-    let without_tools = stages.iter().take_while(|(.., tools)| tools.is_empty());
-    let (early, late) = stages.split_at(without_tools.count());
-    thread::scope(|scope| {
-        let installation = scope.spawn(install);
-        early.iter().try_for_each(&mut run)?;
-        installation
-            .join()
-            .map_err(|_| "the installation panicked")?
-    })?;
-    late.iter().try_for_each(run)
-}
-
-fn run_stage(workspace: &Workspace, how: &How, stage: &Stage, skips: &Path) -> Result<(), String> {
-    let name = stage.0;
-    println!("\n=== {name} ===");
-    // Tests around a broker often wait for elections, timeouts and restarts.
-    let threads = 1 + thread::available_parallelism().map_or(1, usize::from);
-    let script = format!(". xtask/stages.sh; set -x; {}", function(name));
-    let mut shell = workspace.shell(&script);
-    shell
-        .env("PORT", ports::free_port().to_string())
-        .env(skipped::LIST_VARIABLE, skips)
-        .env("THREADS", threads.to_string())
-        .env("BROKER", how.broker.as_deref().unwrap_or_default())
-        .env("INSTALL", if how.install { "1" } else { "" });
-    if name == "cluster-long" {
-        shell.env(releases::VARIABLE_0_7, releases::build_0_7(workspace)?);
-    }
-    if how.long {
-        shell.env("HEADCOUNT_TEST_LONG", "1");
-    }
-    run_command(&mut shell, if how.long { LONG_LIMIT } else { LIMIT })
-}
-
-/// The end of the summary, from the lines that skipped tests and checks have written.
-fn skipped_summary(lines: &str) -> String {
-    let list = String::from_iter(lines.lines().map(|line| format!("  {line}\n")));
-    match lines.lines().count() {
-        0 => String::new(),
-        count => format!("\n{count} SKIPPED, which fails in CI:\n{list}"),
-    }
+/// The stages of `--all`, for the checklist.
+pub fn all(how: &How) -> Vec<impl checklist::Entry> {
+    STAGES.map(|stage| Chosen { stage, how }).to_vec()
 }
 
 /// The shell function of a stage.
@@ -297,7 +224,9 @@ fn function(stage: &str) -> String {
 mod tests {
     use clap::{Command, FromArgMatches};
 
+    use super::run::run_while_installing;
     use super::*;
+    use crate::checklist::Entry;
 
     fn options(flags: &[&str]) -> Options {
         let command = Options::augment_args(Command::new("test").no_binary_name(true));
@@ -336,6 +265,19 @@ mod tests {
         let all = format!("risks contract {usual}");
         assert_eq!(needing(&["--all", "--broker=4"]), all);
         assert_eq!(needing(&["--all", "--broker=system"]), "");
+    }
+
+    #[test]
+    fn a_result_is_recorded_with_the_options_that_affect_its_stage() {
+        let names = |flags: &[&str]| {
+            let how = &options(flags).how;
+            let subject = |stage| Chosen { stage, how }.subject().name().to_owned();
+            Vec::from_iter(chosen(flags).into_iter().map(subject)).join(",")
+        };
+        assert_eq!(names(&["--only=unit,risks", "--resume"]), "unit,risks");
+        let on_4 = names(&["--only=unit,risks,kubernetes", "--broker=4"]);
+        assert_eq!(on_4, "unit,risks --broker 4,kubernetes");
+        assert_eq!(names(&["--only=fuzz", "--long"]), "fuzz --long");
     }
 
     #[test]
@@ -381,7 +323,7 @@ mod tests {
 
     #[test]
     fn stages_and_their_scripts_are_the_same() {
-        let lines = include_str!("../stages.sh").lines();
+        let lines = include_str!("../../stages.sh").lines();
         let defined = lines.filter_map(|line| Some(line.split_once("() {")?.0));
         let mut defined = Vec::from_iter(defined.filter(|function| function.starts_with("stage_")));
         let mut listed = STAGES.map(|(name, ..)| function(name));
@@ -392,7 +334,7 @@ mod tests {
 
     #[test]
     fn the_jobs_on_github_have_each_stage_once_and_the_long_ones_weekly() {
-        let workflow = include_str!("../../.github/workflows/ci.yml");
+        let workflow = include_str!("../../../.github/workflows/ci.yml");
         let matrices = Vec::from_iter(workflow.split("  stages:\n").skip(1));
         assert_eq!(matrices.len(), 2);
         for (matrix, is_weekly) in matrices.into_iter().zip([false, true]) {
@@ -412,10 +354,10 @@ mod tests {
 
     #[test]
     fn the_image_has_the_toolchain_of_the_workspace() {
-        let toolchain = include_str!("../../rust-toolchain.toml");
-        let dockerfile = include_str!("../../Dockerfile");
+        let toolchain = include_str!("../../../rust-toolchain.toml");
+        let dockerfile = include_str!("../../../Dockerfile");
         let (_, rest) = toolchain.split_once("channel = \"").expect("a channel");
         let (channel, _) = rest.split_once('"').expect("a string");
-        assert!(dockerfile.contains(&format!("FROM rust:{channel}-slim-")));
+        assert!(dockerfile.contains(&format!("/rust:{channel}-slim-")));
     }
 }

@@ -1,0 +1,217 @@
+//! The results of stages and mutants: recorded by every run, and used by `--resume` and
+//! `--minutes`. `cargo xtask checklist` publishes them.
+//!
+//! Invariant: a result stands for a new run only if the code was the same from its start to its
+//! end. Only `cargo xtask checklist` writes outside the build directory.
+
+mod code;
+mod history;
+mod page;
+#[cfg(test)]
+mod tests;
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Write};
+use std::path::Path;
+use std::thread;
+use std::time::{Duration, Instant, SystemTime};
+
+use clap::Args;
+use headcount_testkit::skipped;
+
+use crate::workspace::Workspace;
+use code::Code;
+use history::{Hashes, History, Resume};
+pub use history::{Outcome, Run, Subject};
+
+/// The runs of this checkout, in the build directory.
+const LOCAL: &str = "xtask/checklist.ndjson";
+
+/// The published runs, with which another checkout resumes.
+const PUBLISHED: &str = "docs/reports/checklist.ndjson";
+
+const PAGE: &str = "docs/reports/checklist.md";
+
+/// The options that spread a long run over several commands.
+#[derive(Debug, Default, Args)]
+#[group(skip)]
+pub struct Options {
+    /// Skip what has passed on this code; a change to the docs alone keeps the results
+    #[arg(long, value_name = "WHAT", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "same")]
+    resume: Option<Resume>,
+    /// Start nothing that would end later than this, judging by its last duration
+    #[arg(long, value_name = "N")]
+    minutes: Option<u32>,
+}
+
+/// A stage or a mutant.
+pub trait Entry {
+    fn subject(&self) -> Subject;
+
+    /// Whether a change to this file touches the entry.
+    fn depends_on(&self, path: &str) -> bool;
+
+    /// The duration that `--minutes` assumes if none is recorded.
+    fn timeout(&self) -> Duration;
+}
+
+/// The history, as one command uses and extends it.
+pub struct Checklist<'a> {
+    workspace: &'a Workspace,
+    history: History,
+    resume: Option<Resume>,
+    deadline: Option<Instant>,
+}
+
+/// The state of the checkout before a run.
+pub struct Start {
+    code: Option<Code>,
+    commit: String,
+}
+
+impl<'a> Checklist<'a> {
+    /// Reads the history, and starts the clock of `--minutes`.
+    ///
+    /// # Errors
+    /// The history is unreadable, or `--resume` lacks git.
+    pub fn open(workspace: &'a Workspace, options: &Options) -> Result<Self, String> {
+        if options.resume.is_some() && Code::read(workspace).is_none() {
+            return Err(
+                "--resume needs a git checkout, to see whether the code has changed".into(),
+            );
+        }
+        let budget = options.minutes.map(|it| Duration::from_mins(it.into()));
+        Ok(Self {
+            workspace,
+            history: read_history(workspace)?,
+            resume: options.resume,
+            deadline: budget.map(|budget| Instant::now() + budget),
+        })
+    }
+
+    /// Removes the entries that `--resume` skips. Returns their earlier runs.
+    pub fn remove_passed<E: Entry>(&self, entries: &mut Vec<E>) -> Vec<Run> {
+        let mut runs = Vec::new();
+        if let Some(resume) = self.resume
+            && let Some(code) = Code::read(self.workspace)
+        {
+            entries.retain(|entry| {
+                let (subject, hashes) = (entry.subject(), hashes(&code, entry));
+                let run = (self.history).passed(&subject, &hashes, resume, skipped::is_ci());
+                runs.extend(run.cloned());
+                run.is_none()
+            });
+        }
+        runs
+    }
+
+    /// The time that an entry is expected to take.
+    pub fn duration(&self, entry: &impl Entry) -> Duration {
+        let finished = self.history.finished(&entry.subject());
+        finished.map_or(entry.timeout(), |run| Duration::from_secs(run.seconds))
+    }
+
+    /// Whether work of this duration would end within `--minutes`.
+    pub fn has_time_for(&self, duration: Duration) -> bool {
+        (self.deadline).is_none_or(|deadline| Instant::now() + duration <= deadline)
+    }
+
+    /// Notes the code, for [`Self::record`].
+    pub fn start(&self) -> Start {
+        let code = Code::read(self.workspace);
+        let commit = code.as_ref().map(|_| code::commit(self.workspace));
+        Start {
+            code,
+            commit: commit.unwrap_or_default(),
+        }
+    }
+
+    /// Appends a run to the history. Commands that run side by side may share the file.
+    ///
+    /// # Errors
+    /// The file can't be written.
+    pub fn record(
+        &self,
+        start: &Start,
+        entry: &impl Entry,
+        duration: Duration,
+        outcome: Outcome,
+        details: Vec<String>,
+    ) -> Result<(), String> {
+        let unchanged = Code::read(self.workspace).filter(|now| Some(now) == start.code.as_ref());
+        let ended = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        let run = Run {
+            ended_ms: ended.as_millis().try_into().unwrap_or(u64::MAX),
+            subject: entry.subject(),
+            outcome,
+            details,
+            seconds: duration.as_secs() + 1,
+            cores: thread::available_parallelism().map_or(1, usize::from),
+            commit: start.commit.clone(),
+            hashes: unchanged.map(|code| hashes(&code, entry)),
+        };
+        let path = self.workspace.target.join(LOCAL);
+        append(&path, &run).map_err(|why| format!("can't write {}: {why}", path.display()))
+    }
+}
+
+fn hashes(code: &Code, entry: &impl Entry) -> Hashes {
+    Hashes {
+        code: code.hash.clone(),
+        inputs: code.hash_of(|path| entry.depends_on(path)),
+    }
+}
+
+fn append(path: &Path, run: &Run) -> io::Result<()> {
+    fs::create_dir_all(path.parent().unwrap_or(path))?;
+    // The leading line feed separates the run from a line that a crash has cut off.
+    let line = format!("\n{}", serde_json::to_string(run)?);
+    let mut file = File::options().create(true).append(true).open(path)?;
+    file.write_all(line.as_bytes())
+}
+
+fn read_history(workspace: &Workspace) -> Result<History, String> {
+    let mut lines = String::new();
+    for path in [workspace.root.join(PUBLISHED), workspace.target.join(LOCAL)] {
+        match fs::read(&path) {
+            Ok(bytes) => lines.extend([&String::from_utf8_lossy(&bytes), "\n"]),
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            Err(why) => return Err(format!("can't read {}: {why}", path.display())),
+        }
+    }
+    Ok(History::parse(&lines))
+}
+
+/// Runs `cargo xtask checklist`: writes the page, and the runs that the page shows.
+///
+/// # Errors
+/// A file can't be written, or an entry has not passed since its last change.
+pub fn publish(
+    workspace: &Workspace,
+    stages: &[impl Entry],
+    mutants: &[impl Entry],
+) -> Result<(), String> {
+    let code = Code::read(workspace).ok_or("the checklist needs a git checkout")?;
+    let history = read_history(workspace)?;
+    let stages = stages.iter().map(|it| (it.subject(), hashes(&code, it)));
+    let mutants = mutants.iter().map(|it| (it.subject(), hashes(&code, it)));
+    let row = |(subject, hashes)| page::Row::new(&history, subject, &hashes);
+    let rows = Vec::from_iter(stages.chain(mutants).map(row));
+    let mut lines = String::new();
+    for run in rows.iter().flat_map(page::Row::runs) {
+        lines += &serde_json::to_string(run).map_err(|why| why.to_string())?;
+        lines.push('\n');
+    }
+    for (path, text) in [(PUBLISHED, lines), (PAGE, page::markdown(&rows))] {
+        let written = fs::write(workspace.root.join(path), text);
+        written.map_err(|why| format!("can't write {path}: {why}"))?;
+    }
+    match rows.iter().filter(|row| row.is_open()).count() {
+        0 => Ok(()),
+        open => Err(format!(
+            "{open} entries of {PAGE} are open; run `cargo xtask test --all` and `cargo xtask \
+             mutants`, each with --resume=untouched"
+        )),
+    }
+}
