@@ -1,6 +1,6 @@
-# The stages of `cargo xtask test` and `cargo xtask check`, one function each. src/stages.rs has their order, levels
-# and tools, and sets $TARGET, $TOOLS, $INSTALL, $BROKER, a free $PORT, $THREADS, and $SKIPPED, the list of what could
-# not run.
+# The stages of `cargo xtask test` and `cargo xtask check`, one function each. src/stages has their order, levels
+# and tools, and sets $TARGET, $TOOLS, $INSTALL, $BROKER, $SLICE, a free $PORT, $THREADS, and $SKIPPED, the list of what
+# could not run.
 
 # All tests select the whole workspace, so that they share one build.
 tests() { cargo test --locked --workspace "$@"; }
@@ -137,7 +137,8 @@ slice() {
 stage_cluster() {
     on system clusters $FAULTS
     on 4 clusters --include-ignored $LOST_NODE
-    on 4 slice
+    # Beside `cluster-all`, a slice would only repeat tests.
+    [ -z "$SLICE" ] || on 4 slice
 }
 
 stage_cluster_all() {
@@ -151,7 +152,8 @@ stage_cluster_all() {
 
 # Each keeps two cores busy. Beside another one, or beside unoptimized nodes, RabbitMQ does not start in time.
 stage_cluster_long() {
-    on 4 tests --profile clusters --test cluster -- --ignored --test-threads=$((($(nproc) + 1) / 2))
+    on 4 tests --profile clusters --test cluster -- --ignored --test-threads=$((($(nproc) + 1) / 2)) \
+        $(skipping $LOST_NODE)
 }
 
 # A renamed test must not leave its stage unnoticed.
