@@ -105,6 +105,17 @@ def measure_pages(contender: Contender, month: Month) -> Figures:
     return figures | {"daily_page_us": page_us(contender.page_from_daily_totals(), PAGE_TENANTS["largest"])}
 
 
+def measure_first_spend(contender: Contender, month: Month) -> Figures:
+    """A limit has only one first spend, so the figure is not a median."""
+    progress("starting a limit on seats")
+    tenant = PAGE_TENANTS["largest"]
+    began = time.perf_counter()
+    users = contender.start_seat_limit(tenant_name(tenant), month.number)
+    took = time.perf_counter() - began
+    expect("the seats", users, np.count_nonzero(month.user_readings[tenant]))
+    return {"first_spend_us": 1e6 * took}
+
+
 class Job(NamedTuple):
     """When a run of a job began and ended."""
 
@@ -160,9 +171,11 @@ class Spender:
         return [totals[tenant_name(it)] for it in range(TENANTS)]
 
 
-def repeated(run: Callable[[], None], undo: Callable[[], None] = lambda: None) -> list[Job]:
+def repeated(
+    run: Callable[[], None], undo: Callable[[], None] = lambda: None, seconds_min: float = JOB_SECONDS_MIN
+) -> list[Job]:
     jobs: list[Job] = []
-    while sum(end - start for start, end in jobs) < JOB_SECONDS_MIN:
+    while sum(end - start for start, end in jobs) < seconds_min:
         if jobs:
             undo()
         began = time.perf_counter()
@@ -230,6 +243,7 @@ def measure(contender: Contender, count: int) -> Figures:
     figures = measure_ingest(contender, previous, measured, count)
     data_bytes = contender.data_bytes()
     figures |= measure_pages(contender, measured)
+    figures |= measure_first_spend(contender, measured)
     adjustments, totals = previous.close(), measured.close()
     # A collection over the harness's objects would count as a spend's latency.
     gc.freeze()

@@ -94,6 +94,14 @@ class HeadcountBilling:
         values, dimensions = {"input_tokens": tokens, "cost": cost}, {"model": model, "region": region, "user": user}
         return bool(self.client.spend(tenant, id, values, time, dimensions, limits=limits))
 
+    def start_seat_limit(self, tenant: str, month: int) -> int:
+        """The spend is of a new user, so it is refused and stores nothing."""
+        start = month_start(month)
+        limits = [self.library.Limit("input_tokens", 0, start, month_start(month + 1), measure="distinct", of="user")]
+        result = self.client.spend(tenant, "refused", {"input_tokens": 1}, start, {"user": "new"}, limits=limits)
+        expect("a spend above its limit is admitted", bool(result), False)
+        return int(result.limits[0].total)
+
     def run(self, *arguments: str) -> None:
         environment = os.environ | {"HEADCOUNT_URL": url(self.service.port), "HEADCOUNT_KEY": self.key}
         subprocess.run([self.program, *arguments], env=environment, stdout=subprocess.DEVNULL, check=True)

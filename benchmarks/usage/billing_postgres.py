@@ -163,6 +163,12 @@ class PostgresBilling:
         finally:
             self.spenders.put(connection)
 
+    def start_seat_limit(self, tenant: str, month: int) -> int:
+        """Only the query for the counter row's initial value. Unlike `count(distinct)`, the subquery can hash."""
+        users = "select distinct user_id from readings where tenant = %s and time >= %s and time < %s"
+        parameters = [tenant, month_start(month), month_start(month + 1)]
+        return int(self.session.execute(f"select count(*) from ({users}) users", parameters).fetchone()[0])
+
     def close(self, month: int) -> None:
         # With literal parameters, the file can have two statements.
         with self.session.transaction(), self.psycopg.ClientCursor(self.session) as cursor:

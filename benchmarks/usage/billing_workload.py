@@ -167,6 +167,9 @@ class Contender(Protocol):
     def spend(self, reading: Reading, maximum: int) -> bool:
         """Whether the reading fits the monthly limit on tokens, and so is stored. Threads may call it."""
 
+    def start_seat_limit(self, tenant: str, month: int) -> int:
+        """Begins to limit the tenant's distinct users, which needs a scan of the month. Returns their number."""
+
     def close(self, month: int) -> None:
         """Closes the month, with adjustments of the earlier ones."""
 

@@ -359,6 +359,8 @@ def postgres_session(directory: Path, more_settings: str = "") -> Iterator[Calla
         where = ["--host", str(directory), "--username", "postgres", "--quiet"]
         while subprocess.run([str(programs / "pg_isready"), *where], check=False).returncode:
             expect("the status of the server", server.poll(), None)
+            # A standby starts while spends are measured, so this loop must leave the cores to them.
+            time.sleep(0.05)
         command = [str(programs / "psql"), *where, "-At", "--set", "ON_ERROR_STOP=1"]
         try:
             with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as client:

@@ -1,4 +1,4 @@
-"""The servers of `busy.py` and `spends.py --replicated`: the nodes of a cluster, and a standby of PostgreSQL.
+"""The servers of the benchmarks with replicas: the nodes of a cluster, and standbys of PostgreSQL.
 
 Invariant: every process ends with its context, senders before receivers.
 """
@@ -38,15 +38,31 @@ def free_ports(count: int) -> list[int]:
         return [stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)]
 
 
+class Node:
+    """A node of a cluster, which can start again with the same name and port."""
+
+    def __init__(self, command: list[str], port: int) -> None:
+        self.command, self.port = command, port
+        self.start()
+
+    def start(self) -> None:
+        self.process = subprocess.Popen(self.command, stdout=subprocess.DEVNULL)
+        self.service = Headcount(self.port, self.process.pid)
+
+    def stop(self) -> None:
+        self.process.terminate()
+        self.process.wait()
+
+
 @dataclass(frozen=True)
 class Cluster:
-    counters: list[Headcount]
+    counters: list[Node]
     coordinators: list[Headcount]
 
     def is_idle(self) -> bool:
-        before = sum(counter.ticks() for counter in self.counters)
+        before = sum(counter.service.ticks() for counter in self.counters)
         time.sleep(1)
-        return sum(counter.ticks() for counter in self.counters) - before <= IDLE_TICKS_PER_SECOND
+        return sum(counter.service.ticks() for counter in self.counters) - before <= IDLE_TICKS_PER_SECOND
 
 
 @contextlib.contextmanager
@@ -59,32 +75,35 @@ def cluster(program: str, secrets: Path, partitions: int, coordinators: int) -> 
     roles = [["counter", f"--name={name}", f"--data-dir={name}"] for name in COUNTERS]
     roles += coordinators * [["coordinator", "--keys-file=data/KEYS"]]
     with contextlib.ExitStack() as stack:
-        processes, nodes = [], []
+        nodes: list[Node] = []
         for role, port in zip(roles, free_ports(len(roles)), strict=True):
             command = [program, *role, *shared, f"--listen=127.0.0.1:{port}", f"--advertise-url={url(port)}"]
-            process = stack.enter_context(subprocess.Popen(command, stdout=subprocess.DEVNULL))
-            stack.callback(process.terminate)
-            processes.append(process)
-            nodes.append(Headcount(port, process.pid))
+            nodes.append(Node(command, port))
+            stack.callback(nodes[-1].stop)
 
-        def is_ready(node: Headcount) -> bool:
-            for process in processes:
-                expect(f"the status of {process.args!r}", process.poll(), None)
+        def is_ready(node: Node) -> bool:
+            for other in nodes:
+                expect(f"the status of {other.command}", other.process.poll(), None)
             health = [program, "health", "--ready", "--url", url(node.port)]
             return subprocess.run(health, capture_output=True, check=False).returncode == 0
 
         wait_until("all nodes are ready", lambda: all(map(is_ready, nodes)))
-        yield Cluster(nodes[: len(COUNTERS)], nodes[len(COUNTERS) :])
+        yield Cluster(nodes[: len(COUNTERS)], [node.service for node in nodes[len(COUNTERS) :]])
+
+
+def new_standby(name: str, more_settings: str = "") -> contextlib.AbstractContextManager[Callable[[str], str]]:
+    """Copies the primary at full speed into the directory `name`. The primary knows the standby by that name."""
+    directory = Path.cwd() / name
+    copy = [str(postgres_programs() / "pg_basebackup"), f"--host={Path.cwd()}", "--username=postgres"]
+    copy += [f"--pgdata={directory / 'data'}", "--checkpoint=fast", "--write-recovery-conf"]
+    subprocess.run(copy, user=postgres_user(), check=True)
+    return postgres_session(directory, f"cluster_name={name} {more_settings}")
 
 
 @contextlib.contextmanager
 def synchronous_standby(primary: Callable[[str], str]) -> Iterator[None]:
     """Commits wait until the standby has synced them. At the end, the standby must have the primary's readings."""
-    directory = Path.cwd() / "standby"
-    copy = [str(postgres_programs() / "pg_basebackup"), f"--host={Path.cwd()}", "--username=postgres"]
-    copy += [f"--pgdata={directory / 'data'}", "--checkpoint=fast", "--write-recovery-conf"]
-    subprocess.run(copy, user=postgres_user(), check=True)
-    with postgres_session(directory) as standby:
+    with new_standby("standby") as standby:
         primary("alter system set synchronous_standby_names = '*'")
         primary("select pg_reload_conf()")
         state = "select sync_state from pg_stat_replication"
