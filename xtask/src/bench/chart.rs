@@ -8,7 +8,7 @@ use plotters::style::text_anchor::{HPos, Pos, VPos};
 
 use super::plan::{Chart, Panel};
 use super::results::{Results, summary};
-use super::tables::{figure, is_rate};
+use super::tables::{FOOTNOTE, figure, is_rate, marked};
 
 /// Sizes in pixels.
 const PANEL: (u32, u32) = (300, 230);
@@ -35,6 +35,8 @@ type Drawn = Result<(), DrawingAreaErrorKind<std::io::Error>>;
 struct Point {
     readings: f64,
     values: [f64; 2],
+    /// Whether the figures rest on a single round.
+    is_single: bool,
 }
 
 /// A logarithmic axis.
@@ -73,13 +75,14 @@ pub fn svg(chart: &Chart, results: &Results) -> Result<String, String> {
 fn points(chart: &Chart, panel: &Panel, results: &Results) -> Vec<Point> {
     let [(_, ours), (_, peer)] = &chart.contenders;
     let point = |work: &String| {
+        let series = |key: &str, field: &str| results.series(&format!("{work}/{key} {field}"));
         let median = |key: &str, field: &str| {
-            let series = results.series(&format!("{work}/{key} {field}"));
-            Some(summary(&series)?.median).filter(|median| *median > 0.0)
+            Some(summary(&series(key, field))?.median).filter(|median| *median > 0.0)
         };
         Some(Point {
             readings: median(ours, "readings")?,
             values: [median(ours, &panel.field)?, median(peer, &panel.field)?],
+            is_single: series(ours, &panel.field).len() == 1,
         })
     };
     chart.works.iter().filter_map(point).collect()
@@ -93,6 +96,7 @@ fn crossing(left: Point, right: Point) -> Option<Point> {
     (before * after < 0.0).then(|| Point {
         readings: between(left.readings, right.readings),
         values: [between(left.values[0], right.values[0]); 2],
+        is_single: left.is_single || right.is_single,
     })
 }
 
@@ -137,7 +141,8 @@ fn draw_legend(area: &Area<'_>, chart: &Chart) -> Drawn {
     area.draw(&Circle::new((left + 13, row(2)), 6, BLACK.stroke_width(2)))?;
     area.draw_text("crossing, interpolated", &style, (text_left, row(2)))?;
     area.draw_text("Horizontal: readings a month.", &style, (left, row(3)))?;
-    area.draw_text("Both axes are logarithmic.", &style, (left, row(4)))
+    area.draw_text("Both axes are logarithmic.", &style, (left, row(4)))?;
+    area.draw_text(FOOTNOTE, &style, (left, row(5)))
 }
 
 fn draw_panel(area: &Area<'_>, panel: &Panel, points: &[Point]) -> Drawn {
@@ -169,7 +174,8 @@ fn draw_panel(area: &Area<'_>, panel: &Panel, points: &[Point]) -> Drawn {
         let tick = [(middle, AXIS_Y - 4), (middle, AXIS_Y + 4)];
         area.draw(&PathElement::new(tick, GREY))?;
         let style = font(&GREY, FontStyle::Normal, HPos::Center);
-        area.draw_text(&size(point.readings), &style, (middle, AXIS_Y + MARGIN))?;
+        let label = marked(size(point.readings), point.is_single);
+        area.draw_text(&label, &style, (middle, AXIS_Y + MARGIN))?;
     }
     for (side, colour) in COLOURS.iter().enumerate() {
         let line: Vec<_> = points.iter().map(|point| place(point, side)).collect();
@@ -218,6 +224,12 @@ mod tests {
     fn a_crossing_is_not_extrapolated() {
         let text = with_closings(&[[2.0, 0.1], [4.0, 2.0], [11.0, 10.0]]);
         assert!(text.contains("11 s") && !text.contains("near"), "{text}");
+    }
+
+    #[test]
+    fn a_size_with_a_single_round_is_marked() {
+        let text = with_closings(&[[2.0, 0.1]]);
+        assert!(text.contains("100k †"), "{text}");
     }
 
     #[test]

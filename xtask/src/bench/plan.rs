@@ -54,8 +54,7 @@ pub struct Table {
     #[serde(default)]
     pub ahead: bool,
     pub reference: Option<String>,
-    #[serde(default)]
-    pub spread: bool,
+    pub baseline: Option<String>,
     pub columns: Vec<(String, String)>,
     pub lines: Vec<Line>,
 }

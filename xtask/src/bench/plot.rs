@@ -7,7 +7,7 @@ use plotters::style::text_anchor::{HPos, Pos, VPos};
 
 use super::plan::Table;
 use super::results::{Results, summary};
-use super::tables::figure;
+use super::tables::{FOOTNOTE, figure, marked};
 
 /// Sizes in pixels.
 const PANEL: (u32, u32) = (440, 112);
@@ -36,7 +36,8 @@ fn draw(
     text: &mut String,
 ) -> Result<(), DrawingAreaErrorKind<std::io::Error>> {
     let rows = table.lines.len().div_ceil(PANELS_PER_ROW);
-    let size = (PANEL.0 * PANELS_PER_ROW as u32, PANEL.1 * rows as u32);
+    let height = PANEL.1 * rows as u32;
+    let size = (PANEL.0 * PANELS_PER_ROW as u32, height + ROW_HEIGHT as u32);
     let page = SVGBackend::with_string(text, size).into_drawing_area();
     page.fill(&WHITE)?;
     let font = |size: u32, style: FontStyle| {
@@ -44,13 +45,16 @@ fn draw(
         TextStyle::from(font).pos(Pos::new(HPos::Left, VPos::Center))
     };
     let (title, label) = (font(17, FontStyle::Bold), font(16, FontStyle::Normal));
-    let panels = page.split_evenly((rows, PANELS_PER_ROW));
+    let (panels, footer) = page.split_vertically(height);
+    footer.draw_text(FOOTNOTE, &label, (MARGIN, ROW_HEIGHT / 3))?;
+    let panels = panels.split_evenly((rows, PANELS_PER_ROW));
     for (line, panel) in table.lines.iter().zip(panels) {
         panel.draw_text(&line.what, &title, (MARGIN, ROW_HEIGHT))?;
         let bars = table.columns.iter().filter_map(|(name, key)| {
             let of = line.of(key);
-            let median = summary(&results.series(&of))?.median;
-            Some((name, median, figure(&of, median)))
+            let rounds = results.series(&of);
+            let median = summary(&rounds)?.median;
+            Some((name, median, marked(figure(&of, median), rounds.len() == 1)))
         });
         let bars: Vec<_> = bars.collect();
         let most = bars

@@ -54,10 +54,15 @@ fn main_run(results: &Results) -> String {
     )
 }
 
-/// How to measure `work` again, and which run measured it if that was not the main run.
+/// How to measure `work` again, whether it had only one round, and which run measured it if that
+/// was not the main run.
 fn origin(work: &Work, results: &Results) -> String {
     let rows: Vec<String> = work.rows().iter().map(u8::to_string).collect();
     let mut text = format!("Selected by `--rows {}`.\n", rows.join(","));
+    let mut runs = results.runs.iter().filter(|run| run.work() == work.name);
+    if runs.all(|run| run.round == 1) {
+        text += "All figures are from a single round.\n";
+    }
     if let Some(run) = results.updates.get(&work.name) {
         text += &format!("From a separate run: {run}.\n");
     }
@@ -73,7 +78,7 @@ fn grouped(value: f64) -> String {
 }
 
 /// Each column's heading and its candidate fields. A cell shows the first field that a result has.
-const COLUMNS: [(&str, &[&str]); 122] = [
+const COLUMNS: [(&str, &[&str]); 129] = [
     ("items/s", &["items_per_s"]),
     ("first tenth", &["part_items_per_s/0"]),
     ("last tenth", &["part_items_per_s/9"]),
@@ -126,6 +131,7 @@ const COLUMNS: [(&str, &[&str]); 122] = [
     ("largest tenant's page, µs", &["largest_page_us"]),
     ("from daily totals, µs", &["daily_page_us"]),
     ("typical tenant's page, µs", &["typical_page_us"]),
+    ("a limit's first spend, µs", &["first_spend_us"]),
     ("closing, s", &["closing_seconds"]),
     ("with evidence, s", &["evidence_closing_seconds"]),
     ("its adjustments", &["adjustments"]),
@@ -154,11 +160,17 @@ const COLUMNS: [(&str, &[&str]); 122] = [
     ("beside posts", &["busy_counts/requests_per_s"]),
     ("those posts/s", &["busy_counts/posts_per_s"]),
     ("p50 µs of a count after its post", &["own_counts/p50_us"]),
+    ("p50 µs of spends, idle", &["idle/p50_us"]),
     ("p99 µs of spends, idle", &["idle/p99_us"]),
     ("failed", &["idle/failed_count"]),
+    ("p50 µs during a closing", &["closing/p50_us"]),
     ("p99 µs during a closing", &["closing/p99_us"]),
     ("failed", &["closing/failed_count"]),
     ("that closing, s", &["closing/job_seconds"]),
+    ("p99 µs during a backup", &["backup/p99_us"]),
+    ("that backup, s", &["backup/job_seconds"]),
+    ("p99 µs during a replacement", &["replacement/p99_us"]),
+    ("that replacement, s", &["replacement/job_seconds"]),
     ("backfilled readings/s", &["backfill/items_per_s"]),
     ("p99 µs of spends meanwhile", &["backfill/p99_us"]),
     ("failed", &["backfill/failed_count"]),
@@ -261,7 +273,8 @@ mod tests {
         results.add("files/csv", 1, json!({"command_seconds": 1.0}));
         results.updates.insert("files".into(), "later".into());
         let text = markdown(&Plan::read().expect("a plan"), &results);
-        let origin = "Selected by `--rows 25`.\nFrom a separate run: later.\n\n| contender |";
+        let origin = "Selected by `--rows 25`.\nAll figures are from a single round.\n\
+            From a separate run: later.\n\n| contender |";
         assert!(text.contains(origin), "{text}");
         assert_eq!(text.matches("###").count(), 1, "{text}");
     }
@@ -286,6 +299,7 @@ mod tests {
         let ours = "| headcount | 25,000 (20,000–30,000) | 100 | 2,000 |";
         assert!(text.contains(ours), "{text}");
         assert!(text.contains("| floor | 100,000 |  |  |"), "{text}");
+        assert!(!text.contains("single round"), "{text}");
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! if the lead exceeds the noise and holds in nearly every round.
 
 use super::plan::{Line, Plan, Table};
-use super::results::{Results, Summary, list_facts, summary};
+use super::results::{Results, Series, Summary, list_facts, summary};
 
 /// The pages that have tables.
 pub const PAGES: [&str; 3] = [
@@ -12,6 +12,9 @@ pub const PAGES: [&str; 3] = [
     "docs/performance/README.md",
     "docs/performance/method.md",
 ];
+
+/// Explains the sign that [`marked`] adds.
+pub const FOOTNOTE: &str = "† From a single round.";
 
 const START: &str = "<!-- bench: ";
 const END: &str = "<!-- end -->";
@@ -59,35 +62,73 @@ fn machine(results: &Results) -> String {
     text
 }
 
-/// A table with texts, and the median of each figure. It omits lines that were not measured.
+/// A table with texts, and the median and range of each figure. It omits lines that were not
+/// measured, and says which figures are from a single round.
 pub fn markdown(table: &Table, results: &Results) -> String {
-    let mut heads = vec![table.head.as_str()];
-    heads.extend(table.columns.iter().map(|(head, _)| head.as_str()));
-    heads.extend(table.ahead.then_some("Ahead"));
-    let mut text = format!(
-        "| {} |\n|{}\n",
-        heads.join(" | "),
-        "---|".repeat(heads.len())
-    );
+    let keys = || table.columns.iter().map(|(_, key)| key);
+    let figures = |line| keys().map(move |key| series(table, line, key, results));
+    let all = Vec::from_iter(table.lines.iter().flat_map(figures));
+    let has_single = all.iter().any(|rounds| rounds.len() == 1);
+    let is_mixed = has_single && all.iter().any(|rounds| rounds.len() > 1);
+    let mut rows = String::new();
     for line in &table.lines {
         let mut cells = vec![line.what.clone()];
-        for (_, key) in &table.columns {
+        for (key, rounds) in keys().zip(figures(line)) {
             let of = line.of(key);
-            cells.push(match summary(&results.series(&of)) {
-                Some(found) => cell(&of, found, table.spread),
+            let written = match summary(&rounds) {
+                Some(found) if table.baseline.is_some() => ratio(found),
+                Some(found) => cell(&of, found),
                 None => results.text(&of).unwrap_or_default().to_owned(),
-            });
+            };
+            cells.push(marked(written, is_mixed && rounds.len() == 1));
         }
         if cells[1..].iter().all(String::is_empty) {
             continue;
         }
         cells.extend(table.ahead.then(|| ahead(table, line, results)));
-        text += &format!("| {} |\n", cells.join(" | "));
+        rows += &format!("| {} |\n", cells.join(" | "));
+    }
+    if rows.is_empty() {
+        return "The published run did not measure this table.\n".to_owned();
+    }
+    let mut text = head(table) + &rows;
+    if is_mixed {
+        text += &format!("\n{FOOTNOTE}\n");
+    } else if has_single {
+        text += "\nAll figures in this table are from a single round.\n";
     }
     text
 }
 
-fn cell(of: &str, found: Summary, spread: bool) -> String {
+fn head(table: &Table) -> String {
+    let mut heads = vec![table.head.as_str()];
+    heads.extend(table.columns.iter().map(|(head, _)| head.as_str()));
+    heads.extend(table.ahead.then_some("Ahead"));
+    let rule = "---|".repeat(heads.len());
+    format!("| {} |\n|{rule}\n", heads.join(" | "))
+}
+
+/// The rounds of a cell. In a table with a baseline, each is divided by the baseline's same round.
+fn series(table: &Table, line: &Line, key: &str, results: &Results) -> Series {
+    let own = results.series(&line.of(key));
+    let Some(baseline) = &table.baseline else {
+        return own;
+    };
+    let baseline = results.series(&line.of(baseline));
+    let divided = |(round, own)| Some((round, own / baseline.get(&round)?));
+    own.into_iter().filter_map(divided).collect()
+}
+
+/// Adds the sign of [`FOOTNOTE`] to a figure from a single round.
+pub fn marked(figure: String, is_single: bool) -> String {
+    if is_single { figure + " †" } else { figure }
+}
+
+fn ratio(found: Summary) -> String {
+    found.written(|median| format!("{} ×", digits(median)), digits)
+}
+
+fn cell(of: &str, found: Summary) -> String {
     let (scale, unit) = unit(of, found.median);
     let number = |value: f64| {
         if of.ends_with("_count") {
@@ -96,12 +137,7 @@ fn cell(of: &str, found: Summary, spread: bool) -> String {
             digits(value / scale)
         }
     };
-    let with_unit = |value| format!("{}{unit}", number(value));
-    if spread {
-        found.written(with_unit, number)
-    } else {
-        with_unit(found.median)
-    }
+    found.written(|median| format!("{}{unit}", number(median)), number)
 }
 
 /// A figure with its unit, which follows from the name of its field.
@@ -243,6 +279,7 @@ mod tests {
             | rate | 2.4M/s | 813k/s | 3.1k/s | We, 3.0 × |\n\
             | memory | 3.0 GB | 4.0 GB | 150 MB | **B**, 20 × |\n\
             | p99 | 2.1 ms | 2.0 ms | 90 ms | level with A |\n\
+            \nAll figures in this table are from a single round.\n\
             <!-- end -->\nb";
         assert_eq!(page.as_deref(), Ok(expected));
     }
@@ -278,13 +315,43 @@ mod tests {
         let mut table = plan().tables.remove(0);
         table.reference = Some("b".to_owned());
         let text = markdown(&table, &results);
-        assert!(text.ends_with("| 40/s | We, 2.0 × |\n"), "{text}");
+        assert!(text.contains("| 40/s | We, 2.0 × |\n"), "{text}");
+    }
+
+    #[test]
+    fn only_figures_from_a_single_round_are_marked() {
+        let (mut results, table) = (Results::default(), plan().tables.remove(0));
+        results.add("w/we", 1, json!({"items_per_s": 20}));
+        results.add("w/we", 2, json!({"items_per_s": 40}));
+        let repeated = "| rate | 30/s (20–40) |  |  |  |\n";
+        assert_eq!(markdown(&table, &results), head(&table) + repeated);
+        results.add("x/we", 1, json!({"items_per_s": 50}));
+        let single = "| absent | 50/s † |  |  |  |\n\n† From a single round.\n";
+        assert_eq!(markdown(&table, &results), head(&table) + repeated + single);
+    }
+
+    #[test]
+    fn a_ratio_compares_figures_of_the_same_round() {
+        let (mut results, mut table) = (Results::default(), plan().tables.remove(0));
+        (table.ahead, table.baseline) = (false, Some("direct".to_owned()));
+        for (round, (own, direct)) in (1..).zip([(10, 20), (90, 100), (40, 50)]) {
+            results.add("w/we", round, json!({ "items_per_s": own }));
+            results.add("w/direct", round, json!({ "items_per_s": direct }));
+        }
+        let line = "| rate | 0.80 × (0.50–0.90) |  |  |\n";
+        assert_eq!(markdown(&table, &results), head(&table) + line);
+    }
+
+    #[test]
+    fn a_table_without_results_says_so() {
+        let text = markdown(&plan().tables[0], &Results::default());
+        assert_eq!(text, "The published run did not measure this table.\n");
     }
 
     #[test]
     fn a_range_is_shown_only_if_its_ends_read_differently() {
         let (median, min) = (610.0, 609.9);
-        let shown = |max| cell("w/a items_per_s", Summary { median, min, max }, true);
+        let shown = |max| cell("w/a items_per_s", Summary { median, min, max });
         assert_eq!([610.2, 701.0].map(shown), ["610/s", "610/s (610–701)"]);
     }
 
@@ -295,14 +362,14 @@ mod tests {
         results.add("stalls/headcount", 1, json!({ "worst": [worst] }));
         let plan = Plan::read().expect("a plan");
         let text = markdown(plan.table("stalls").expect("a table"), &results);
-        let line = "---|\n| 1 | a × b | `GET /` | 61 ms |  |  |\n";
-        assert!(text.ends_with(line), "{text}");
+        let line = "---|\n| 1 | a × b | `GET /` | 61 ms |  |  |\n\nAll figures";
+        assert!(text.contains(line), "{text}");
     }
 
     #[test]
     fn a_count_has_no_decimals() {
         let (median, min) = (0.0, 0.0);
-        let shown = |max| cell("w/a failed_count", Summary { median, min, max }, true);
+        let shown = |max| cell("w/a failed_count", Summary { median, min, max });
         assert_eq!([0.0, 3.0].map(shown), ["0", "0 (0–3)"]);
     }
 
