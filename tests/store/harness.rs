@@ -18,12 +18,16 @@ use headcount_store::verify::recount;
 use headcount_store::{Snapshot, Store, StoreError, StoreReader, StoreShape, TenantCounts};
 use tempfile::TempDir;
 
-/// Number of partitions of the stores under test.
+/// Number of partitions of a store in the tests that take only one shape.
 pub const PARTITIONS: u16 = 3;
 
 pub fn shape() -> StoreShape {
+    shape_of(PARTITIONS)
+}
+
+fn shape_of(partitions: u16) -> StoreShape {
     StoreShape {
-        partitioning: Partitioning::new(PARTITIONS).expect("valid"),
+        partitioning: Partitioning::new(partitions).expect("valid"),
     }
 }
 
@@ -48,12 +52,22 @@ pub fn owner() -> ExpectedOwner {
 }
 
 pub fn open_disk(path: &Path) -> Result<DiskStore, StoreError> {
-    DiskStore::open(DataDir::open(path, &owner())?, shape(), tiny())
+    open_shaped(path, shape())
+}
+
+fn open_shaped(path: &Path, shape: StoreShape) -> Result<DiskStore, StoreError> {
+    let owner = ExpectedOwner {
+        partitioning: shape.partitioning,
+        ..owner()
+    };
+    DiskStore::open(DataDir::open(path, &owner)?, shape, tiny())
 }
 
 /// Creates and reopens a store under test.
 pub trait Harness {
     type Store: Store;
+    /// The number of partitions within the store.
+    const PARTITIONS: u16;
     /// Creates a store.
     fn make() -> (Self, Self::Store)
     where
@@ -64,13 +78,14 @@ pub trait Harness {
     fn close(&mut self, store: Self::Store) -> Result<Self::Store, Self::Store>;
 }
 
-pub struct InMemory;
+pub struct InMemory<const N: u16>;
 
-impl Harness for InMemory {
+impl<const N: u16> Harness for InMemory<N> {
     type Store = MemoryStore;
+    const PARTITIONS: u16 = N;
 
     fn make() -> (Self, MemoryStore) {
-        (Self, MemoryStore::new(shape()))
+        (Self, MemoryStore::new(shape_of(N)))
     }
 
     fn crash(&mut self, store: MemoryStore) -> Result<MemoryStore, MemoryStore> {
@@ -82,38 +97,46 @@ impl Harness for InMemory {
     }
 }
 
-pub struct OnDisk {
+pub struct OnDisk<const N: u16> {
     dir: TempDir,
 }
 
-impl Harness for OnDisk {
+impl<const N: u16> Harness for OnDisk<N> {
     type Store = DiskStore;
+    const PARTITIONS: u16 = N;
 
     fn make() -> (Self, DiskStore) {
         let dir = tempfile::tempdir().expect("a directory");
-        let store = open_disk(dir.path()).expect("a new store");
+        let store = open_shaped(dir.path(), shape_of(N)).expect("a new store");
         (Self { dir }, store)
     }
 
     fn crash(&mut self, store: DiskStore) -> Result<DiskStore, DiskStore> {
         drop(store);
-        Ok(open_disk(self.dir.path()).expect("it recovers"))
+        Ok(open_shaped(self.dir.path(), shape_of(N)).expect("it recovers"))
     }
 
     fn close(&mut self, store: DiskStore) -> Result<DiskStore, DiskStore> {
         store.close().expect("it closes");
-        Ok(open_disk(self.dir.path()).expect("it opens"))
+        Ok(open_shaped(self.dir.path(), shape_of(N)).expect("it opens"))
     }
 }
 
-/// Creates a test of each of these functions for every store.
+/// Creates a test of each of these functions for every store: with one partition, which is the only
+/// shape that the program creates, and with three.
 macro_rules! for_every_store {
     ($($test:ident),* $(,)?) => {
+        mod memory_store_of_one_partition {
+            $(#[test] fn $test() { super::$test::<$crate::harness::InMemory<1>>(); })*
+        }
+        mod disk_store_of_one_partition {
+            $(#[test] fn $test() { super::$test::<$crate::harness::OnDisk<1>>(); })*
+        }
         mod memory_store {
-            $(#[test] fn $test() { super::$test::<$crate::harness::InMemory>(); })*
+            $(#[test] fn $test() { super::$test::<$crate::harness::InMemory<3>>(); })*
         }
         mod disk_store {
-            $(#[test] fn $test() { super::$test::<$crate::harness::OnDisk>(); })*
+            $(#[test] fn $test() { super::$test::<$crate::harness::OnDisk<3>>(); })*
         }
     };
 }
@@ -133,12 +156,13 @@ pub fn batch(partition: u16, sequence: u64) -> BatchId {
 
 /// Inserts ids into their partitions and returns how many were new.
 pub fn insert(store: &mut impl Store, name: &str, ids: &[u32]) -> Result<u64, StoreError> {
+    let partitioning = store.reader().committed().partitioning();
     let mut added = 0;
-    for partition in shape().partitioning.all() {
+    for partition in partitioning.all() {
         let hashes: Vec<ItemHash> = ids
             .iter()
             .map(|id| ItemHash::of_id(&id.to_string()))
-            .filter(|hash| shape().partitioning.of_tenant(name).of(hash) == partition)
+            .filter(|hash| partitioning.of_tenant(name).of(hash) == partition)
             .collect();
         added += store.insert(partition, &tenant(name), &hashes)?;
     }

@@ -9,7 +9,7 @@ use headcount_store::verify::recount;
 use headcount_store::{Snapshot, Store, StoreReader};
 use proptest::prelude::*;
 
-use super::harness::{Harness, InMemory, OnDisk, batch, count, insert, items, list, shape, tenant};
+use super::harness::{Harness, InMemory, OnDisk, batch, count, insert, items, list, tenant};
 
 const TENANTS: u8 = 12;
 const IDS: u32 = 150;
@@ -80,6 +80,7 @@ struct Model {
 
 fn check_reader(reader: &impl StoreReader, state: &State) {
     let committed = reader.committed();
+    let partitioning = committed.partitioning();
     assert_eq!(committed.tenants(), state.items.len() as u64);
     assert_eq!(
         committed.items(),
@@ -92,9 +93,9 @@ fn check_reader(reader: &impl StoreReader, state: &State) {
     assert_eq!(committed.complete(), state.complete);
     for number in 0..TENANTS {
         let name = name(number);
-        let mut counts = shape().partitioning.zeros();
+        let mut counts = partitioning.zeros();
         for id in state.items.get(&name).into_iter().flatten() {
-            let of_tenant = shape().partitioning.of_tenant(&name);
+            let of_tenant = partitioning.of_tenant(&name);
             let owner = of_tenant.of(&ItemHash::of_id(&id.to_string()));
             counts[usize::from(owner.0)] += 1;
         }
@@ -180,7 +181,8 @@ fn record_batch(store: &mut impl Store, model: &mut Model, of: (u16, u64), check
 /// Inserts items of several tenants, one partition after the other, and checks for each item
 /// whether it was marked as new.
 fn insert_all(store: &mut impl Store, model: &mut Model, groups: &[(u8, Vec<u32>)]) {
-    for partition in shape().partitioning.all() {
+    let partitioning = store.reader().committed().partitioning();
+    for partition in partitioning.all() {
         let mut items = Vec::new();
         let mut expected = Vec::new();
         for (number, ids) in groups {
@@ -188,7 +190,7 @@ fn insert_all(store: &mut impl Store, model: &mut Model, groups: &[(u8, Vec<u32>
             let mut hashes = Vec::new();
             for id in ids {
                 let hash = ItemHash::of_id(&id.to_string());
-                if shape().partitioning.of_tenant(&name).of(&hash) == partition {
+                if partitioning.of_tenant(&name).of(&hash) == partition {
                     hashes.push(hash);
                     let known = model.staged.items.entry(name.clone()).or_default();
                     expected.push(known.insert(*id));
@@ -296,6 +298,8 @@ fn apply<H: Harness>(
 
 fn run<H: Harness>(steps: &[Step]) {
     let (mut harness, mut store) = H::make();
+    let partitioning = store.reader().committed().partitioning();
+    assert_eq!(partitioning.count(), H::PARTITIONS);
     let mut model = Model::default();
     for step in steps {
         store = apply(&mut harness, store, &mut model, step);
@@ -328,11 +332,13 @@ proptest! {
 
     #[test]
     fn memory_store_behaves_like_the_model(steps in prop::collection::vec(step(), 1..80)) {
-        run::<InMemory>(&steps);
+        run::<InMemory<1>>(&steps);
+        run::<InMemory<3>>(&steps);
     }
 
     #[test]
     fn disk_store_behaves_like_the_model(steps in prop::collection::vec(step(), 1..120)) {
-        run::<OnDisk>(&steps);
+        run::<OnDisk<1>>(&steps);
+        run::<OnDisk<3>>(&steps);
     }
 }
