@@ -47,12 +47,27 @@ jobs:
           save-if: ${{ github.ref == 'refs/heads/main' }}
           workspaces: ${{ matrix.stages == 'simulator' && 'testing/simulator -> ../../target/simulator' || '.' }}
       # For RabbitMQ 4, if Debian unstable cannot be installed.
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
       - run: >-
           cargo xtask test --install --only ${{ matrix.stages }}
           ${{ startsWith(matrix.stages, 'risks') && '--broker 4' || '' }}
       # The cache would keep the tools' directories without their files.
       - run: rm -rf target/tools
+
+  # Not a stage, because it fetches RustSec's database. No job waits for it: a new advisory fails it without any change.
+  advisories:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v3
+        with:
+          environment-name: deny
+          create-args: cargo-deny=0.19.0
+      - run: rustup toolchain install
+      - run: micromamba run --name deny cargo deny --workspace check advisories
 
   weekly:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
@@ -86,7 +101,7 @@ jobs:
         with:
           node-version: 22
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
       - run: cargo xtask test --install --only ${{ matrix.stages }}
 
   packages:
