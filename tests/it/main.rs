@@ -31,6 +31,7 @@ mod monitoring;
 mod proxied_names;
 mod readme;
 mod risks;
+mod rust_programs;
 mod security;
 mod sockets;
 mod storage;

@@ -4,7 +4,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use headcount_client::{Client, Limit, MeterRequest, Reading, UsageRequest};
+use headcount_client::{Client, Limit, MeterParams, Reading, UsageParams};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -17,12 +17,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     assert_eq!(client.count("acme").await?, 2);
     assert!(client.lookup("acme", "ann").await?.counted);
-    let period = UsageRequest {
-        from: "2025-01-01".into(),
-        ..UsageRequest::default()
-    };
-    assert_eq!(client.usage("acme", &period).await?.total, 1);
-    let cohorts = client.cohorts("acme", &period).await?.cohorts;
+    let period = UsageParams::new("2025-01-01");
+    assert_eq!(client.usage_with("acme", &period).await?.total, 1);
+    let cohorts = client.cohorts_with("acme", &period).await?.cohorts;
     assert_eq!(cohorts[0].active, [1]); // with a step, also those who came back
 
     let mut pages = client.tenants("ac");
@@ -33,13 +30,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let reading = Reading::new("acme", "req-1").value("cost", "0.0125");
     let reading = reading.dimension("model", "large");
     client.add_reading(reading).await?; // batched, and dated now
-    let request = MeterRequest {
-        meter: "cost".into(),
-        period,
-        by: vec!["model".into()],
-        ..MeterRequest::default()
-    };
-    let cost = client.meter("acme", &request).await?;
+    let params = MeterParams::new("cost", period).by("model");
+    let cost = client.meter_with("acme", &params).await?;
     assert_eq!(cost.groups[0].total.as_deref(), Some("0.0125"));
 
     assert!(call_model(&client, "req-2").await?); // defined below

@@ -5,6 +5,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::error::ClientError;
+use super::params::UsageParams;
 use super::public::PublicClient;
 use super::route::Route;
 use super::usage::UsageRequest;
@@ -54,6 +55,18 @@ impl PublicClient {
         &self,
         tenant: &str,
         period: &UsageRequest,
+    ) -> Result<TenantCohorts, ClientError> {
+        self.cohorts_with(tenant, &period.into()).await
+    }
+
+    /// Like [`cohorts`](Self::cohorts), with [`UsageParams`].
+    ///
+    /// # Errors
+    /// As for [`cohorts`](Self::cohorts).
+    pub async fn cohorts_with(
+        &self,
+        tenant: &str,
+        period: &UsageParams,
     ) -> Result<TenantCohorts, ClientError> {
         let route = Route::cohorts(tenant)?;
         self.scan(&route.target, "GET /items/{tenant}/cohorts", period.query())

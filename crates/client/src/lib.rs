@@ -2,6 +2,9 @@
 //!
 //! Invariant: an unknown outcome is never reported as success, and every error says whether the
 //! request can be retried.
+//!
+//! A read whose name ends in `_with` takes a builder such as [`MeterParams`]. Only the builders get
+//! new parameters. The other reads take structs such as [`MeterRequest`], which keep working.
 
 mod addresses;
 mod batching;
@@ -11,6 +14,7 @@ mod flagged;
 mod lookups;
 mod meters;
 mod node_url;
+mod params;
 mod post;
 mod public;
 mod rankings;
@@ -36,6 +40,7 @@ pub use meters::{
     MeterBucket, MeterGroup, MeterNames, MeterPage, MeterRequest, MeterTenants, MeterUsage,
 };
 pub use node_url::{NodeUrl, build_client};
+pub use params::{CountsParams, MeterParams, ReadingsParams, TenantsParams, UsageParams};
 pub use post::{FailedPost, Misses, PostOutcome, ReadingsOutcome};
 pub use public::{
     CounterFigures, CounterStatus, CountsRequest, Growth, HealthCheck, Nodes, PublicClient,

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::error::ClientError;
+use super::params::MeterParams;
 use super::public::{PublicClient, endpoint};
 use super::reading::check_name;
 use super::route::{Route, explain};
@@ -26,7 +27,7 @@ pub struct MeterNames {
     pub dimensions: Vec<String>,
 }
 
-/// A query of one meter.
+/// A query of one meter. Converts into [`MeterParams`].
 #[derive(Debug, Clone, Default)]
 pub struct MeterRequest {
     /// The meter's name.
@@ -171,7 +172,7 @@ impl PublicClient {
         request: &MeterRequest,
         cursor: Option<&str>,
     ) -> Result<MeterPage, ClientError> {
-        self.read_meter_page(tenants, request, None, cursor).await
+        self.meter_page_with(tenants, &request.into(), cursor).await
     }
 
     /// Like [`meter_page`](Self::meter_page), but counts the distinct values of the dimension `of`.
@@ -186,19 +187,23 @@ impl PublicClient {
         of: &str,
         cursor: Option<&str>,
     ) -> Result<MeterPage, ClientError> {
-        self.read_meter_page(tenants, request, Some(of), cursor)
-            .await
+        let params = MeterParams::from(request).distinct(of);
+        self.meter_page_with(tenants, &params, cursor).await
     }
 
-    async fn read_meter_page(
+    /// Like [`meter_page`](Self::meter_page), with [`MeterParams`], which can also count distinct
+    /// values and rank.
+    ///
+    /// # Errors
+    /// As for [`meter_page`](Self::meter_page).
+    pub async fn meter_page_with(
         &self,
         tenants: &MeterTenants,
-        request: &MeterRequest,
-        of: Option<&str>,
+        params: &MeterParams,
         cursor: Option<&str>,
     ) -> Result<MeterPage, ClientError> {
-        let (target, query) = request.target(tenants, of, cursor)?;
-        request.page(tenants, cursor, &self.get_meter(&target, &query).await?)
+        let (target, query) = params.target(tenants, cursor)?;
+        params.page(tenants, cursor, &self.get_meter(&target, &query).await?)
     }
 
     pub(super) async fn get_meter(
@@ -215,47 +220,18 @@ impl PublicClient {
 impl MeterRequest {
     /// Pins an open-ended period to the end that `page` used.
     pub fn keep_period_of(&mut self, page: &MeterPage) {
-        if let Some(last) = page
-            .tenants
-            .first()
-            .and_then(|tenant| tenant.buckets.last())
-        {
-            self.period.to.get_or_insert_with(|| last.to.clone());
-        }
+        page.pin(&mut self.period.to);
     }
+}
 
+impl MeterParams {
+    /// The target and the parameters of the page of `tenants` at `cursor`.
     pub(super) fn target(
         &self,
         tenants: &MeterTenants,
-        of: Option<&str>,
         cursor: Option<&str>,
     ) -> Result<(String, Query), ClientError> {
-        let mut query = self.selection(of)?;
-        query.extend(cursor.map(|cursor| ("cursor", cursor.to_owned())));
-        query.push(("limit", self.limit.unwrap_or(PAGE_LIMIT_MAX).to_string()));
-        self.routed(tenants, query)
-    }
-
-    /// The parameters for the period, the measure, the groups and the filters.
-    pub(super) fn selection(&self, of: Option<&str>) -> Result<Query, ClientError> {
-        let filtered = self.filters.iter().map(|(name, _)| name);
-        check_names(self.by.iter().chain([&self.meter]).chain(filtered))?;
-        let mut query = self.period.query();
-        if of.is_some() && self.period.measure.is_none() {
-            query.push(("measure", "distinct".to_owned()));
-        }
-        query.extend(of.map(|name| ("of", name.to_owned())));
-        query.extend((!self.by.is_empty()).then(|| ("by", self.by.join(","))));
-        query.extend(where_params(&self.filters));
-        Ok(query)
-    }
-
-    /// Returns the target for `tenants`, and adds the parameters that select them.
-    pub(super) fn routed(
-        &self,
-        tenants: &MeterTenants,
-        mut query: Query,
-    ) -> Result<(String, Query), ClientError> {
+        let mut query = self.page_query(cursor)?;
         let route = match tenants {
             MeterTenants::One(tenant) => Route::meter(tenant, &self.meter)?,
             MeterTenants::All { prefix, at_least } => {
@@ -344,6 +320,14 @@ pub(super) fn check_cursor_moves(
 }
 
 impl MeterPage {
+    /// Sets an absent `end` of a period to the end that this page used.
+    pub(super) fn pin(&self, end: &mut Option<String>) {
+        let first = self.tenants.first();
+        if let Some(last) = first.and_then(|tenant| tenant.buckets.last()) {
+            end.get_or_insert_with(|| last.to.clone());
+        }
+    }
+
     /// Checks that continued groups belong to `last`, the last tenant of the earlier pages.
     ///
     /// # Errors

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::addresses::Addresses;
 use super::error::{ClientError, no_answer, refusal};
 use super::node_url::{NodeUrl, build_client};
+use super::params::CountsParams;
 use super::tenants::Row;
 
 /// Timeout of a whole request. It is longer than a coordinator's own limits, so that the
@@ -24,7 +25,7 @@ const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
 /// tokens need up to half of that.
 const QUERY_BYTES_MAX: usize = 3_500;
 
-/// A request for counts.
+/// A request for counts. Converts into [`CountsParams`].
 #[derive(Debug, Clone, Default)]
 pub struct CountsRequest {
     /// The tenants.
@@ -405,21 +406,21 @@ impl PublicClient {
         &self,
         request: &CountsRequest,
     ) -> Result<Vec<(TenantCount, bool)>, ClientError> {
-        let mut rows = Vec::with_capacity(request.tenants.len());
-        for tenants in requests(&request.tenants) {
-            let mut url = self.counts.clone();
-            {
-                let mut query = url.query_pairs_mut();
-                query.extend_pairs(tenants.iter().map(|tenant| ("tenant", tenant)));
-                query.extend_pairs(
-                    request
-                        .consistency
-                        .iter()
-                        .map(|value| ("consistency", value)),
-                );
-                query.extend_pairs(request.after.iter().map(|value| ("after", value)));
-            }
-            let counts: Counts = self.ask(self.http.get(url)).await?;
+        self.counts_with(&request.into()).await
+    }
+
+    /// Like [`counts_and_erased`](Self::counts_and_erased), with [`CountsParams`].
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn counts_with(
+        &self,
+        params: &CountsParams,
+    ) -> Result<Vec<(TenantCount, bool)>, ClientError> {
+        let mut rows = Vec::with_capacity(params.base.tenants.len());
+        for tenants in requests(&params.base.tenants) {
+            let get = self.http.get(self.counts.clone());
+            let counts: Counts = self.ask(get.query(&params.query(tenants))).await?;
             rows.extend(counts.counts.into_iter().map(|row| {
                 let count = TenantCount {
                     tenant: row.tenant,

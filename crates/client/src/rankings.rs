@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use super::error::ClientError;
 use super::meters::{MeterBucket, MeterGroup, MeterPage, MeterRequest, MeterTenants, MeterUsage};
+use super::params::MeterParams;
 use super::public::PublicClient;
 use super::route::Route;
 use super::usage::Query;
@@ -95,8 +96,8 @@ impl PublicClient {
         request: &MeterRequest,
         ranking: &Ranking,
     ) -> Result<MeterPage, ClientError> {
-        let (target, query) = request.ranking_target(tenants, ranking)?;
-        request.page(tenants, None, &self.get_meter(&target, &query).await?)
+        let params = MeterParams::ranked(request, ranking);
+        self.meter_page_with(tenants, &params, None).await
     }
 
     /// Adds up the sums or counts of the tenants that begin with `prefix`. With `top`, returns only
@@ -110,30 +111,28 @@ impl PublicClient {
         request: &MeterRequest,
         top: Option<usize>,
     ) -> Result<MeterTotal, ClientError> {
-        let (target, query) = request.total_target(prefix, top)?;
-        request.total(&self.get_meter(&target, &query).await?)
+        let params = MeterParams::with_top(request, top);
+        self.meter_total_with(prefix, &params).await
+    }
+
+    /// Like [`meter_total`](Self::meter_total), with [`MeterParams`].
+    ///
+    /// # Errors
+    /// As for [`meter_total`](Self::meter_total).
+    pub async fn meter_total_with(
+        &self,
+        prefix: &str,
+        params: &MeterParams,
+    ) -> Result<MeterTotal, ClientError> {
+        let (target, query) = params.total_target(prefix)?;
+        params.total(&self.get_meter(&target, &query).await?)
     }
 }
 
-impl MeterRequest {
-    pub(super) fn ranking_target(
-        &self,
-        tenants: &MeterTenants,
-        ranking: &Ranking,
-    ) -> Result<(String, Query), ClientError> {
-        let mut query = self.selection(ranking.of.as_deref())?;
-        query.push(("top", ranking.top.to_string()));
-        self.routed(tenants, query)
-    }
-
-    pub(super) fn total_target(
-        &self,
-        prefix: &str,
-        top: Option<usize>,
-    ) -> Result<(String, Query), ClientError> {
-        let mut query = self.selection(None)?;
+impl MeterParams {
+    pub(super) fn total_target(&self, prefix: &str) -> Result<(String, Query), ClientError> {
+        let mut query = self.query()?;
         query.push(("prefix", prefix.to_owned()));
-        query.extend(top.map(|top| ("top", top.to_string())));
         Ok((Route::meter_of_all(&self.meter)?.target + "/total", query))
     }
 

@@ -10,12 +10,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::error::{ClientError, no_answer};
-use super::meters::{PAGE_LIMIT_MAX, check_cursor_moves, check_names, where_params};
+use super::meters::check_cursor_moves;
+use super::params::ReadingsParams;
 use super::public::{PublicClient, endpoint};
 use super::route::{Route, explain};
-use super::usage::{Query, USAGE_TIMEOUT};
+use super::usage::USAGE_TIMEOUT;
 
-/// Which readings to list. By default all, the oldest first.
+/// Which readings to list. By default all, the oldest first. Converts into [`ReadingsParams`].
 #[derive(Debug, Clone, Default)]
 pub struct ReadingsRequest {
     /// The beginning: a date in `tz`, or any instant.
@@ -167,34 +168,25 @@ impl PublicClient {
         request: &ReadingsRequest,
         cursor: Option<&str>,
     ) -> Result<ReadingsPage, ClientError> {
-        let (target, query) = (Route::readings(tenant)?.target, request.query(cursor)?);
+        self.readings_page_with(tenant, &request.into(), cursor)
+            .await
+    }
+
+    /// Like [`readings_page`](Self::readings_page), with [`ReadingsParams`].
+    ///
+    /// # Errors
+    /// As for [`readings_page`](Self::readings_page).
+    pub async fn readings_page_with(
+        &self,
+        tenant: &str,
+        params: &ReadingsParams,
+        cursor: Option<&str>,
+    ) -> Result<ReadingsPage, ClientError> {
+        let (target, query) = (Route::readings(tenant)?.target, params.query(cursor)?);
         let get = self.http.get(endpoint(&self.base, &target)?).query(&query);
         let answer = self.send(get.timeout(USAGE_TIMEOUT)).await;
         let answer = answer.map_err(|error| no_answer(&error))?;
         answer.check().map_err(|error| explain(&target, error))?;
         ReadingsPage::of_body(answer.body.into(), tenant, cursor)
-    }
-}
-
-impl ReadingsRequest {
-    pub(super) fn query(&self, cursor: Option<&str>) -> Result<Query, ClientError> {
-        let dimensions = self.filters.iter().map(|(name, _)| name);
-        check_names(self.meters.iter().chain(dimensions))?;
-        let order = if self.descending { "desc" } else { "asc" };
-        let limit = self.limit.unwrap_or(PAGE_LIMIT_MAX).to_string();
-        let mut query = vec![("order", order.to_owned()), ("limit", limit)];
-        for (name, value) in [
-            ("from", self.from.as_deref()),
-            ("to", self.to.as_deref()),
-            ("tz", self.tz.as_deref()),
-            ("consistency", self.consistency.as_deref()),
-            ("after", self.after.as_deref()),
-            ("cursor", cursor),
-        ] {
-            query.extend(value.map(|value| (name, value.to_owned())));
-        }
-        query.extend(self.meters.iter().map(|meter| ("meter", meter.clone())));
-        query.extend(where_params(&self.filters));
-        Ok(query)
     }
 }

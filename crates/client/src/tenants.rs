@@ -5,9 +5,10 @@
 use serde::{Deserialize, Serialize};
 
 use super::error::ClientError;
+use super::params::TenantsParams;
 use super::public::{PublicClient, TenantCount, endpoint};
 
-/// A request for a page of tenants.
+/// A request for a page of tenants. Converts into [`TenantsParams`].
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct TenantsRequest {
     /// The prefix of the tenant names.
@@ -69,9 +70,17 @@ impl PublicClient {
     /// # Errors
     /// [`ClientError`].
     pub async fn tenants(&self, request: &TenantsRequest) -> Result<TenantsPage, ClientError> {
+        self.tenants_with(&request.into()).await
+    }
+
+    /// Like [`tenants`](Self::tenants), with [`TenantsParams`].
+    ///
+    /// # Errors
+    /// As for [`tenants`](Self::tenants).
+    pub async fn tenants_with(&self, params: &TenantsParams) -> Result<TenantsPage, ClientError> {
         let url = endpoint(&self.base, "tenants")?;
-        let listed: Listed = self.ask(self.http.get(url).query(request)).await?;
-        check_cursor(request.cursor.as_deref(), listed.next_cursor.as_deref())?;
+        let listed: Listed = self.ask(self.http.get(url).query(&params.query())).await?;
+        check_cursor(params.base.cursor.as_deref(), listed.next_cursor.as_deref())?;
         Ok(listed.into())
     }
 }

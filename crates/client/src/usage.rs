@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::error::ClientError;
+use super::params::UsageParams;
 use super::public::{PublicClient, endpoint};
 use super::route::{Route, explain};
 use super::tenants::check_cursor;
@@ -21,7 +22,7 @@ const OF_ALL: &str = "GET /usage";
 /// The parameters of a read. A name may repeat.
 pub(super) type Query = Vec<(&'static str, String)>;
 
-/// A period, and what to count in it.
+/// A period, and what to count in it. Converts into [`UsageParams`].
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct UsageRequest {
     /// The beginning: a date in `tz`, or an instant.
@@ -38,38 +39,6 @@ pub struct UsageRequest {
     pub consistency: Option<String>,
     /// A token that the answer must cover to be exact.
     pub after: Option<String>,
-}
-
-impl UsageRequest {
-    pub(super) fn query(&self) -> Query {
-        let Self {
-            from,
-            to,
-            step,
-            tz,
-            measure,
-            consistency,
-            after,
-        } = self.clone();
-        [
-            ("from", Some(from)),
-            ("to", to),
-            ("step", step),
-            ("tz", tz),
-            ("measure", measure),
-            ("consistency", consistency),
-            ("after", after),
-        ]
-        .into_iter()
-        .filter_map(|(name, value)| Some((name, value?)))
-        .collect()
-    }
-
-    pub(super) fn rolling_query(&self, window: u32) -> Query {
-        let mut query = self.query();
-        query.push(("window", window.to_string()));
-        query
-    }
 }
 
 /// Which page of tenants to read.
@@ -182,8 +151,20 @@ impl PublicClient {
         tenant: &str,
         request: &UsageRequest,
     ) -> Result<TenantUsage, ClientError> {
+        self.usage_with(tenant, &request.into()).await
+    }
+
+    /// Like [`usage`](Self::usage), with [`UsageParams`].
+    ///
+    /// # Errors
+    /// As for [`usage`](Self::usage).
+    pub async fn usage_with(
+        &self,
+        tenant: &str,
+        params: &UsageParams,
+    ) -> Result<TenantUsage, ClientError> {
         let route = Route::usage(tenant)?;
-        self.scan(&route.target, OF_TENANT, request.query()).await
+        self.scan(&route.target, OF_TENANT, params.query()).await
     }
 
     /// Returns a tenant's usage in rolling windows of `window` steps. Requires a `step` and the
@@ -197,7 +178,10 @@ impl PublicClient {
         request: &UsageRequest,
         window: u32,
     ) -> Result<Rolling<TenantUsage>, ClientError> {
-        let (route, query) = (Route::usage(tenant)?, request.rolling_query(window));
+        let (route, query) = (
+            Route::usage(tenant)?,
+            UsageParams::from(request).window(window).query(),
+        );
         self.scan(&route.target, OF_TENANT, query).await
     }
 
@@ -211,7 +195,19 @@ impl PublicClient {
         request: &UsageRequest,
         page: &UsagePageRequest,
     ) -> Result<UsagePage, ClientError> {
-        let query = page.added_to(request.query());
+        self.usage_page_with(&request.into(), page).await
+    }
+
+    /// Like [`usage_page`](Self::usage_page), with [`UsageParams`].
+    ///
+    /// # Errors
+    /// As for [`usage_page`](Self::usage_page).
+    pub async fn usage_page_with(
+        &self,
+        params: &UsageParams,
+        page: &UsagePageRequest,
+    ) -> Result<UsagePage, ClientError> {
+        let query = page.added_to(params.query());
         let listed: Listed = self.scan("usage", OF_ALL, query).await?;
         check_cursor(page.cursor.as_deref(), listed.next_cursor.as_deref())?;
         Ok(listed.into())
@@ -228,7 +224,7 @@ impl PublicClient {
         page: &UsagePageRequest,
         window: u32,
     ) -> Result<Rolling<UsagePage>, ClientError> {
-        let query = page.added_to(request.rolling_query(window));
+        let query = page.added_to(UsageParams::from(request).window(window).query());
         let listed: Rolling<Listed> = self.scan("usage", OF_ALL, query).await?;
         check_cursor(page.cursor.as_deref(), listed.usage.next_cursor.as_deref())?;
         Ok(Rolling {

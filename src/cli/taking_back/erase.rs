@@ -19,7 +19,7 @@ use crate::cli::output::print::{print, print_error};
 use crate::cli::output::table::table;
 use crate::cli::{KeyArgs, UrlArgs};
 use headcount_client::{
-    ClientError, CountsRequest, ErasurePreview, PublicClient, TenantCount, TenantsRequest,
+    ClientError, CountsRequest, ErasurePreview, PublicClient, TenantCount, TenantsParams,
 };
 use headcount_model::plural::counted;
 use headcount_model::{ERASED_TENANTS_MAX, TenantName};
@@ -192,15 +192,13 @@ async fn listed(
     prefix: &str,
     retry: RetryArgs,
 ) -> Result<Vec<Chosen>, EraseError> {
-    let mut request = TenantsRequest {
-        prefix: Some(prefix.to_owned()),
-        limit: Some(PAGE_TENANTS_MAX),
-        ..TenantsRequest::default()
-    };
+    let mut params = TenantsParams::default()
+        .prefix(prefix)
+        .limit(PAGE_TENANTS_MAX);
     let mut chosen = Vec::new();
     loop {
-        let page = match retried(retry, print_error, async || client.tenants(&request).await).await
-        {
+        let read = async || client.tenants_with(&params).await;
+        let page = match retried(retry, print_error, read).await {
             Err(error @ ClientError::Refused { status: 403, .. }) => {
                 return Err(EraseError::MayNotList(error));
             }
@@ -223,7 +221,7 @@ async fn listed(
             _ if chosen.len() > ERASED_TENANTS_MAX => return Err(EraseError::TooMany),
             None if chosen.is_empty() => return Err(EraseError::NoTenant(prefix.to_owned())),
             None => return Ok(chosen),
-            cursor => request.cursor = cursor,
+            Some(cursor) => params = params.cursor(cursor),
         }
     }
 }

@@ -5,7 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use headcount_client::{ClientError, MeterPage, MeterRequest, MeterTenants, PublicClient, Ranking};
+use headcount_client::{
+    ClientError, MeterPage, MeterParams, MeterRequest, MeterTenants, PublicClient,
+};
 use headcount_model::{Decimal, Measure};
 use jiff::Timestamp;
 
@@ -85,29 +87,20 @@ impl Report for MeterReport<'_> {
         cursor: Option<&str>,
         limit: usize,
     ) -> Result<MeterPage, ClientError> {
-        let top = self.args.top.map(usize::from);
+        let mut params = MeterParams::from(&self.request).limit(limit);
+        if let Some(top) = self.args.top {
+            params = params.top(top.into());
+        }
         if self.args.total {
             let prefix = self.args.list.prefix.as_deref().unwrap_or_default();
-            return Ok(client.meter_total(prefix, &self.request, top).await?.into());
+            return Ok(client.meter_total_with(prefix, &params).await?.into());
         }
-        if let Some(mut ranking) = top.map(Ranking::top) {
-            ranking.of.clone_from(&self.args.of);
-            return client
-                .meter_ranking(&self.tenants, &self.request, &ranking)
-                .await;
+        if let Some(of) = &self.args.of {
+            params = params.distinct(of);
         }
-        let request = MeterRequest {
-            limit: Some(limit),
-            ..self.request.clone()
-        };
-        let page = match &self.args.of {
-            Some(of) => {
-                client
-                    .distinct_meter_page(&self.tenants, &request, of, cursor)
-                    .await?
-            }
-            None => client.meter_page(&self.tenants, &request, cursor).await?,
-        };
+        let page = client
+            .meter_page_with(&self.tenants, &params, cursor)
+            .await?;
         page.check_after(self.seen.last_tenant.as_deref())?;
         Ok(page)
     }

@@ -11,6 +11,7 @@ use super::reads::{decode, exact, within};
 use super::types::ReadError;
 use crate::error::ClientError;
 use crate::meters::{MeterNames, MeterRequest, MeterTenants, MeterUsage, Meters};
+use crate::params::MeterParams;
 use crate::route::Route;
 use crate::usage::Query;
 
@@ -85,7 +86,19 @@ impl Client {
         tenant: &str,
         request: &MeterRequest,
     ) -> Result<MeterUsage, ReadError<MeterUsage>> {
-        let pages = self.meter_pages(MeterTenants::One(tenant.to_owned()), request);
+        self.meter_with(tenant, &request.into()).await
+    }
+
+    /// Like [`meter`](Self::meter), with [`MeterParams`].
+    ///
+    /// # Errors
+    /// As for [`meter`](Self::meter).
+    pub async fn meter_with(
+        &self,
+        tenant: &str,
+        params: &MeterParams,
+    ) -> Result<MeterUsage, ReadError<MeterUsage>> {
+        let pages = self.meter_pages(MeterTenants::One(tenant.to_owned()), params);
         pages.only_tenant().await
     }
 
@@ -102,29 +115,36 @@ impl Client {
         request: &MeterRequest,
         of: &str,
     ) -> Result<MeterUsage, ReadError<MeterUsage>> {
-        let mut pages = self.meter_pages(MeterTenants::One(tenant.to_owned()), request);
-        pages.of = Some(of.to_owned());
-        pages.only_tenant().await
+        self.meter_with(tenant, &MeterParams::from(request).distinct(of))
+            .await
     }
 
     /// Live totals: lists the amounts of the tenants that begin with `prefix` and have the
     /// meter, or of those whose total is `at_least` a decimal. All pages have the same period.
+    pub fn meter_by_tenant(
+        &self,
+        prefix: &str,
+        at_least: Option<&str>,
+        request: &MeterRequest,
+    ) -> MeterPages {
+        self.meter_by_tenant_with(prefix, at_least, &request.into())
+    }
+
+    /// Like [`meter_by_tenant`](Self::meter_by_tenant), with [`MeterParams`].
     ///
     /// ```
     /// # #[tokio::main]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// # let service = headcount_testkit::node::Node::start(&[]);
     /// # let client = headcount_client::Client::new(service.url())?;
-    /// use headcount_client::{MeterRequest, Reading};
+    /// use headcount_client::{MeterParams, Reading, UsageParams};
     ///
     /// for (tenant, id, tokens) in [("acme", "1", 800), ("acme", "2", 20), ("zeta", "1", 5)] {
     ///     client.add_reading(Reading::new(tenant, id).value("tokens", tokens)).await?;
     /// }
-    /// let mut request = MeterRequest::default();
-    /// request.meter = "tokens".into();
-    /// request.period.from = "2025-05-01".into();
-    ///
-    /// let (mut pages, mut invoices) = (client.meter_by_tenant("", None, &request), Vec::new());
+    /// let tokens = MeterParams::new("tokens", UsageParams::new("2025-05-01"));
+    /// let mut pages = client.meter_by_tenant_with("", None, &tokens);
+    /// let mut invoices = Vec::new();
     /// while let Some(page) = pages.next_page().await? {
     ///     for row in page {
     ///         invoices.push((row.tenant, row.total.unwrap_or_default()));
@@ -133,14 +153,14 @@ impl Client {
     /// assert_eq!(invoices, [("acme".into(), "820".into()), ("zeta".into(), "5".into())]);
     /// # Ok(()) }
     /// ```
-    pub fn meter_by_tenant(
+    pub fn meter_by_tenant_with(
         &self,
         prefix: &str,
         at_least: Option<&str>,
-        request: &MeterRequest,
+        params: &MeterParams,
     ) -> MeterPages {
         let (prefix, at_least) = (prefix.to_owned(), at_least.map(str::to_owned));
-        self.meter_pages(MeterTenants::All { prefix, at_least }, request)
+        self.meter_pages(MeterTenants::All { prefix, at_least }, params)
     }
 
     /// Lists the live totals of [`distinct_meter`](Self::distinct_meter). Selects tenants like
@@ -152,18 +172,15 @@ impl Client {
         request: &MeterRequest,
         of: &str,
     ) -> MeterPages {
-        MeterPages {
-            of: Some(of.to_owned()),
-            ..self.meter_by_tenant(prefix, at_least, request)
-        }
+        let params = MeterParams::from(request).distinct(of);
+        self.meter_by_tenant_with(prefix, at_least, &params)
     }
 
-    fn meter_pages(&self, tenants: MeterTenants, request: &MeterRequest) -> MeterPages {
+    fn meter_pages(&self, tenants: MeterTenants, params: &MeterParams) -> MeterPages {
         MeterPages {
             client: self.clone(),
             tenants,
-            request: request.clone(),
-            of: None,
+            params: params.clone(),
             cursor: None,
             open: None,
             warnings: Vec::new(),
@@ -178,9 +195,7 @@ impl Client {
 pub struct MeterPages {
     client: Client,
     tenants: MeterTenants,
-    request: MeterRequest,
-    /// The dimension whose distinct values are counted.
-    of: Option<String>,
+    params: MeterParams,
     cursor: Option<String>,
     /// The last tenant so far, whose groups may continue.
     open: Option<MeterUsage>,
@@ -224,13 +239,11 @@ impl MeterPages {
     async fn read_page(&mut self) -> Result<Option<Vec<MeterUsage>>, ReadError<Vec<MeterUsage>>> {
         while !self.is_done {
             let cursor = self.cursor.as_deref();
-            let (target, query) = self
-                .request
-                .target(&self.tenants, self.of.as_deref(), cursor)?;
+            let (target, query) = self.params.target(&self.tenants, cursor)?;
             let answer = self.client.read(&target, query).await?;
-            let page = self.request.page(&self.tenants, cursor, &answer)?;
+            let page = self.params.page(&self.tenants, cursor, &answer)?;
             page.check_after(self.open.as_ref().map(|open| open.tenant.as_str()))?;
-            self.request.keep_period_of(&page);
+            self.params.keep_period_of(&page);
             if self.cursor.is_none() {
                 self.warnings.clone_from(&page.warnings);
             }

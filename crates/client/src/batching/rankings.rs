@@ -4,8 +4,8 @@
 
 use super::Client;
 use super::types::ReadError;
-use crate::error::ClientError;
 use crate::meters::{MeterPage, MeterRequest, MeterTenants, MeterUsage};
+use crate::params::MeterParams;
 use crate::rankings::{MeterTotal, Ranking};
 
 fn require_exact<T>(exact: bool, value: T) -> Result<T, ReadError<T>> {
@@ -28,11 +28,8 @@ impl Client {
         request: &MeterRequest,
         ranking: &Ranking,
     ) -> Result<MeterUsage, ReadError<MeterUsage>> {
-        let tenants = MeterTenants::One(tenant.to_owned());
-        let (target, query) = request.ranking_target(&tenants, ranking)?;
-        let mut page = request.page(&tenants, None, &self.read(&target, query).await?)?;
-        let no_tenant = || ClientError::Unexpected("it has no tenant".to_owned());
-        require_exact(page.exact, page.tenants.pop().ok_or_else(no_tenant)?)
+        self.meter_with(tenant, &MeterParams::ranked(request, ranking))
+            .await
     }
 
     /// Returns the tenants with the greatest totals as a single page, greatest first. Selects
@@ -49,8 +46,9 @@ impl Client {
     ) -> Result<MeterPage, ReadError<MeterPage>> {
         let (prefix, at_least) = (prefix.to_owned(), at_least.map(str::to_owned));
         let tenants = MeterTenants::All { prefix, at_least };
-        let (target, query) = request.ranking_target(&tenants, ranking)?;
-        let page = request.page(&tenants, None, &self.read(&target, query).await?)?;
+        let params = MeterParams::ranked(request, ranking);
+        let (target, query) = params.target(&tenants, None)?;
+        let page = params.page(&tenants, None, &self.read(&target, query).await?)?;
         require_exact(page.exact, page)
     }
 
@@ -65,8 +63,21 @@ impl Client {
         request: &MeterRequest,
         top: Option<usize>,
     ) -> Result<MeterTotal, ReadError<MeterTotal>> {
-        let (target, query) = request.total_target(prefix, top)?;
-        let total = request.total(&self.read(&target, query).await?)?;
+        let params = MeterParams::with_top(request, top);
+        self.meter_total_with(prefix, &params).await
+    }
+
+    /// Like [`meter_total`](Self::meter_total), with [`MeterParams`].
+    ///
+    /// # Errors
+    /// As for [`meter_total`](Self::meter_total).
+    pub async fn meter_total_with(
+        &self,
+        prefix: &str,
+        params: &MeterParams,
+    ) -> Result<MeterTotal, ReadError<MeterTotal>> {
+        let (target, query) = params.total_target(prefix)?;
+        let total = params.total(&self.read(&target, query).await?)?;
         require_exact(total.exact, total)
     }
 }

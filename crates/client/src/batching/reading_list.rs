@@ -5,33 +5,40 @@
 use super::Client;
 use super::reads::{decode, within};
 use super::types::ReadError;
+use crate::params::ReadingsParams;
 use crate::reading_list::{Listed, ListedReading, ReadingsRequest};
 use crate::route::Route;
 
 impl Client {
     /// Lists the readings behind a total, by time. While nothing changes, they add up to a meter's
     /// sum and count for the same period and filters.
+    pub fn readings(&self, tenant: &str, request: &ReadingsRequest) -> ReadingPages {
+        self.readings_with(tenant, &request.into())
+    }
+
+    /// Like [`readings`](Self::readings), with [`ReadingsParams`].
     ///
     /// ```
     /// # #[tokio::main]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// # let service = headcount_testkit::node::Node::start(&[]);
     /// # let client = headcount_client::Client::new(service.url())?;
-    /// use headcount_client::{Reading, ReadingsRequest};
+    /// use headcount_client::{Reading, ReadingsParams};
     ///
     /// client.add_reading(Reading::new("acme", "req-1").value("tokens", 820)).await?;
-    /// let (mut pages, mut all) = (client.readings("acme", &ReadingsRequest::default()), vec![]);
+    /// let tokens = ReadingsParams::default().meter("tokens");
+    /// let (mut pages, mut all) = (client.readings_with("acme", &tokens), vec![]);
     /// while let Some(page) = pages.next_page().await? {
     ///     all.extend(page);
     /// }
     /// assert_eq!((all[0].id.as_deref(), &*all[0].values["tokens"]), (Some("req-1"), "820"));
     /// # Ok(()) }
     /// ```
-    pub fn readings(&self, tenant: &str, request: &ReadingsRequest) -> ReadingPages {
+    pub fn readings_with(&self, tenant: &str, params: &ReadingsParams) -> ReadingPages {
         ReadingPages {
             client: self.clone(),
             tenant: tenant.to_owned(),
-            request: request.clone(),
+            params: params.clone(),
             cursor: None,
             is_done: false,
             warnings: Vec::new(),
@@ -46,7 +53,7 @@ impl Client {
 pub struct ReadingPages {
     client: Client,
     tenant: String,
-    request: ReadingsRequest,
+    params: ReadingsParams,
     cursor: Option<String>,
     is_done: bool,
     warnings: Vec<String>,
@@ -81,7 +88,7 @@ impl ReadingPages {
     ) -> Result<Option<Vec<ListedReading>>, ReadError<Vec<ListedReading>>> {
         while !self.is_done {
             let (route, cursor) = (Route::readings(&self.tenant)?, self.cursor.as_deref());
-            let query = self.request.query(cursor)?;
+            let query = self.params.query(cursor)?;
             let answer = self.client.read(&route.target, query).await?;
             let page: Listed<ListedReading> = decode(&answer)?;
             page.check(&self.tenant, cursor)?;

@@ -12,6 +12,7 @@ use super::Client;
 use super::types::ReadError;
 use crate::cohorts::TenantCohorts;
 use crate::error::ClientError;
+use crate::params::UsageParams;
 use crate::public::{TenantCount, requests};
 use crate::route::Route;
 use crate::tenants::{self, TenantsPage, check_cursor};
@@ -112,6 +113,18 @@ impl Client {
         tenant: &str,
         period: &UsageRequest,
     ) -> Result<TenantUsage, ReadError<TenantUsage>> {
+        self.usage_with(tenant, &period.into()).await
+    }
+
+    /// Like [`usage`](Self::usage), with [`UsageParams`].
+    ///
+    /// # Errors
+    /// As for [`usage`](Self::usage).
+    pub async fn usage_with(
+        &self,
+        tenant: &str,
+        period: &UsageParams,
+    ) -> Result<TenantUsage, ReadError<TenantUsage>> {
         let route = Route::usage(tenant)?;
         exact(&self.read(&route.target, period.query()).await?, decode)
     }
@@ -127,7 +140,8 @@ impl Client {
         period: &UsageRequest,
         window: u32,
     ) -> Result<Rolling<TenantUsage>, ReadError<Rolling<TenantUsage>>> {
-        let (route, query) = (Route::usage(tenant)?, period.rolling_query(window));
+        let route = Route::usage(tenant)?;
+        let query = UsageParams::from(period).window(window).query();
         exact(&self.read(&route.target, query).await?, decode)
     }
 
@@ -140,6 +154,18 @@ impl Client {
         tenant: &str,
         period: &UsageRequest,
     ) -> Result<TenantCohorts, ReadError<TenantCohorts>> {
+        self.cohorts_with(tenant, &period.into()).await
+    }
+
+    /// Like [`cohorts`](Self::cohorts), with [`UsageParams`].
+    ///
+    /// # Errors
+    /// As for [`cohorts`](Self::cohorts).
+    pub async fn cohorts_with(
+        &self,
+        tenant: &str,
+        period: &UsageParams,
+    ) -> Result<TenantCohorts, ReadError<TenantCohorts>> {
         let route = Route::cohorts(tenant)?;
         exact(&self.read(&route.target, period.query()).await?, decode)
     }
@@ -151,6 +177,11 @@ impl Client {
 
     /// Lists the usage of the tenants that begin with `prefix`. All pages have the same period.
     pub fn usage_by_tenant(&self, prefix: &str, period: &UsageRequest) -> Pages<TenantUsage> {
+        self.usage_by_tenant_with(prefix, &period.into())
+    }
+
+    /// Like [`usage_by_tenant`](Self::usage_by_tenant), with [`UsageParams`].
+    pub fn usage_by_tenant_with(&self, prefix: &str, period: &UsageParams) -> Pages<TenantUsage> {
         self.pages("usage", prefix, period.query(), |page| {
             Ok(UsagePage::from(decode::<usage::Listed>(page)?).tenants)
         })
@@ -163,7 +194,8 @@ impl Client {
         period: &UsageRequest,
         window: u32,
     ) -> Pages<Rolling<TenantUsage>> {
-        self.pages("usage", prefix, period.rolling_query(window), |page| {
+        let query = UsageParams::from(period).window(window).query();
+        self.pages("usage", prefix, query, |page| {
             let Rolling { window, usage } = decode::<Rolling<usage::Listed>>(page)?;
             let tenants = UsagePage::from(usage).tenants.into_iter();
             Ok(tenants.map(|usage| Rolling { window, usage }).collect())

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use headcount_client::{
-    ClientError, MeterPage, MeterRequest, MeterTenants, PublicClient, UsageRequest,
+    ClientError, MeterPage, MeterParams, MeterRequest, MeterTenants, PublicClient, UsageRequest,
 };
 use headcount_model::Decimal;
 use jiff::Timestamp;
@@ -125,12 +125,9 @@ impl Pages<'_> {
         };
         let mut limit = self.limit.min(limit_max);
         let read = async |limit| {
-            let request = MeterRequest {
-                limit: Some(limit),
-                ..self.request.clone()
-            };
+            let params = MeterParams::from(&self.request).limit(limit);
             client
-                .meter_page(&self.tenants, &request, self.cursor.as_deref())
+                .meter_page_with(&self.tenants, &params, self.cursor.as_deref())
                 .await
         };
         let tell = |text: &str| self.service.tell_of_retry(text);
