@@ -5,7 +5,7 @@
 ARG PROFILE=dist
 
 # Only the manifests, with empty sources: they change less often than the sources.
-FROM rust:1.95.0-slim-bookworm AS manifests
+FROM docker.io/library/rust:1.95.0-slim-bookworm AS manifests
 WORKDIR /build
 COPY Cargo.toml Cargo.lock ./
 COPY benchmarks/hot-paths/Cargo.toml benchmarks/hot-paths/Cargo.toml
@@ -23,7 +23,7 @@ RUN find crates -type f ! -name Cargo.toml -delete \
     && touch benchmarks/hot-paths/main.rs
 
 
-FROM rust:1.95.0-slim-bookworm AS build
+FROM docker.io/library/rust:1.95.0-slim-bookworm AS build
 WORKDIR /build
 ARG PROFILE
 
@@ -38,7 +38,8 @@ RUN find crates src -name '*.rs' -exec touch {} + \
     && cargo build --locked --profile "$PROFILE" --package headcount --bin headcount --all-features
 
 
-FROM debian:12.12-slim
+# The tag of a point release gets no more fixes once the next one is out.
+FROM docker.io/library/debian:bookworm-slim
 ARG PROFILE
 
 # A named volume gets the owner of the directory on which it is mounted.
@@ -49,6 +50,8 @@ RUN groupadd --gid 10001 headcount \
 # Certificate authorities, for brokers with TLS.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 COPY --from=build /build/target/${PROFILE}/headcount /usr/local/bin/headcount
+# For the service `secrets` of docker-compose.yml.
+COPY deploy/make-secrets.sh /usr/local/share/headcount/make-secrets.sh
 
 ENV HEADCOUNT_LISTEN=0.0.0.0:3000 \
     HEADCOUNT_DATA_DIR=/data

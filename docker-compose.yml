@@ -133,7 +133,7 @@ services:
       - c6:/data
 
   rabbitmq:
-    image: rabbitmq:4.3.6
+    image: docker.io/library/rabbitmq:4.3.6
     logging: *logging
     # The broker's data belong to a node of this name. Under another name it would start empty.
     hostname: rabbitmq
@@ -171,32 +171,40 @@ services:
     network_mode: none
     entrypoint: [/bin/sh, -c]
     command:
-      - /bin/sh /make-secrets.sh /run/headcount /run/broker rabbitmq:5672 && chown -R 10001:10001 /run/headcount
+      - |
+        set -e
+        /bin/sh /usr/local/share/headcount/make-secrets.sh /run/headcount /run/broker rabbitmq:5672
+        test -s /run/headcount/amqp-url || { echo 'no secrets were made; build the image again' >&2; exit 1; }
+        chown -R 10001:10001 /run/headcount
     healthcheck:
       disable: true
     volumes:
-      - ./deploy/make-secrets.sh:/make-secrets.sh:ro
       - secrets:/run/headcount
       - broker-settings:/run/broker
 
+  # Only Prometheus and Grafana mount files of the checkout; `z` lets them read those under SELinux. An engine that cannot
+  # see the checkout, such as a remote one, mounts empty directories instead, and Prometheus fails to start.
   prometheus:
-    image: prom/prometheus:v3.5.0
+    image: docker.io/prom/prometheus:v3.5.0
     profiles: [monitoring]
     logging: *logging
     restart: unless-stopped
     ports:
       - 127.0.0.1:9090:9090
     volumes:
-      - ./deploy/prometheus.yml:/etc/prometheus/prometheus.yml:ro
-      - ./deploy/prometheus-rules.yml:/etc/prometheus/prometheus-rules.yml:ro
+      - ./deploy/prometheus.yml:/etc/prometheus/prometheus.yml:ro,z
+      - ./deploy/prometheus-rules.yml:/etc/prometheus/prometheus-rules.yml:ro,z
       - prometheus:/prometheus
 
   # Everybody on this machine may look; nobody can sign in.
   grafana:
-    image: grafana/grafana:12.1.0
+    image: docker.io/grafana/grafana:12.1.0
     profiles: [monitoring]
     logging: *logging
     restart: unless-stopped
+    # Grafana itself would start with empty directories in place of its files, and show nothing.
+    depends_on:
+      - prometheus
     environment:
       GF_AUTH_ANONYMOUS_ENABLED: "true"
       GF_AUTH_ANONYMOUS_ORG_ROLE: Viewer
@@ -208,9 +216,9 @@ services:
     ports:
       - 127.0.0.1:3001:3000
     volumes:
-      - ./deploy/grafana/datasource.yml:/etc/grafana/provisioning/datasources/headcount.yml:ro
-      - ./deploy/grafana/dashboards.yml:/etc/grafana/provisioning/dashboards/headcount.yml:ro
-      - ./deploy/grafana-dashboard.json:/etc/grafana/dashboards/headcount.json:ro
+      - ./deploy/grafana/datasource.yml:/etc/grafana/provisioning/datasources/headcount.yml:ro,z
+      - ./deploy/grafana/dashboards.yml:/etc/grafana/provisioning/dashboards/headcount.yml:ro,z
+      - ./deploy/grafana-dashboard.json:/etc/grafana/dashboards/headcount.json:ro,z
 
 volumes:
   c1:

@@ -14,7 +14,12 @@ address=$3
 
 random() {
     # 32 bytes in hexadecimal, which needs no quoting in a URL or a settings file.
-    od -A n -N 32 -t x1 /dev/urandom | tr -d ' \n'
+    digits=$(od -v -A n -N 32 -t x1 /dev/urandom | tr -d ' \n')
+    if [ "${#digits}" != 64 ]; then
+        echo "no secrets were made: od could not read /dev/urandom" >&2
+        exit 1
+    fi
+    printf %s "$digits"
 }
 
 put() {
@@ -29,7 +34,8 @@ if [ -s "$nodes/amqp-url" ]; then
 fi
 
 password=$(random)
-random | put "$nodes/cluster-secret" 0400
+secret=$(random)
+printf %s "$secret" | put "$nodes/cluster-secret" 0400
 put "$broker/rabbitmq.conf" 0444 <<END
 # Created on the first start. The broker creates this user only if its data directory is empty.
 default_user = headcount
