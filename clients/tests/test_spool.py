@@ -146,11 +146,32 @@ def test_the_exit_delivers_or_keeps(start, spool, proxy, service):
 
 
 def test_flush_waits_through_a_short_outage_and_repeats_no_delivered_batch(start, proxy):
+    # A client with small batches would deliver while it adds, and may then spool an item twice: see the next test.
+    writer = start()
+    writer("fill", "a", 6)
+    writer.kill()
     proxy.faults = [lambda forward: forward(), answer(503), answer(429)]
-    client = start(batch_size=2)
-    client("fill", "a", 6)
-    assert client("count", "a") == 6
-    assert sum(len(seen.body.splitlines()) for seen in proxy.seen if seen.response.status_code == 200) == 6
+    assert start(batch_size=2)("count", "a") == 6
+    posts = [(seen.response.status_code, len(seen.body.splitlines())) for seen in proxy.seen if seen.body]
+    assert posts == [(200, 2), (503, 2), (429, 2), (200, 2), (200, 2)]
+
+
+def test_an_item_whose_file_is_sealed_during_its_append_is_posted_twice_and_counts_once(python, proxy, spool, service):
+    python(f"""
+        import os
+        client = Client({proxy.url!r}, spool={str(spool)!r}, max_age=3600)
+        client.add("a", 1)
+        write = os.write
+        def write_and_seal(fd, data):
+            os.write = write
+            written = write(fd, data)
+            os.rename({str(spool / "items.open")!r}, {str(spool / "items.0-0-0")!r})
+            return written
+        os.write = write_and_seal
+        client.add("a", 2)
+        assert client.count("a") == 2
+    """)
+    assert sorted(json.loads(line)["id"] for seen in proxy.seen for line in seen.body.splitlines()) == ["1", "2", "2"]
 
 
 def test_an_item_that_is_added_during_a_delivery_stays(start, language, proxy, service):
