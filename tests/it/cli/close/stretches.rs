@@ -32,7 +32,7 @@ fn reading(id: u64, place: u64, revision: u64, values: &Value) -> Value {
     })
 }
 
-/// Starts a node with the readings that the books of release 0.8 have billed for May.
+/// Starts a node with the readings that the books of releases 0.8 and 0.9 have billed for May.
 async fn node_with_may() -> Node {
     let node = Node::start(&["--partitions", "2"]);
     let may = (0..READINGS).map(|id| reading(id, id, 0, &json!({"cost": id % 7, "ms": 1})));
@@ -90,6 +90,22 @@ async fn a_late_reading_costs_its_stretch_and_not_its_period() {
             assert_eq!(listed_entries(&node, &proxy), entries);
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_stretches_that_release_0_9_has_booked_are_not_listed_again() {
+    let node = node_with_may().await;
+    post(&node, "/readings", reading(1, 1, 1, &json!({"cost": 100}))).await;
+    post(&node, "/readings/voids", items("a", 2, 1)).await;
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let books = copy_of(&root.join("tests/fixtures/261e863a/books"));
+    let late = reading(READINGS, READINGS - 1, 0, &json!({"cost": 50}));
+    post(&node, "/readings", late).await;
+    let proxy = recording(&node);
+    books.close(&proxy.url, "--to 2025-08-01");
+    assert_eq!(books.csv()[1], "a,cost,l,05-01,06-01,50,1,true,10548");
+    assert_eq!(listed_entries(&node, &proxy), 1_001);
+    assert_eq!(books.billed("a"), by_value(&listed(&node, "a", "").await));
 }
 
 /// A proxy that moves an id of May to June before each of the first `moves` lists of June.
