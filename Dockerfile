@@ -16,7 +16,7 @@ COPY testing/testkit/Cargo.toml testing/testkit/Cargo.toml
 COPY testing/torture/Cargo.toml testing/torture/Cargo.toml
 COPY xtask/Cargo.toml xtask/Cargo.toml
 COPY crates crates
-RUN find crates -type f ! -name Cargo.toml -delete \
+RUN find crates ! -type d ! -name Cargo.toml -delete \
     && for crate in . xtask benchmarks/* crates/* testing/*; do mkdir -p "$crate/src" && touch "$crate/src/lib.rs"; done \
     && echo 'fn main() {}' >src/main.rs \
     && echo 'fn main() {}' >xtask/src/main.rs \
@@ -50,6 +50,7 @@ RUN groupadd --gid 10001 headcount \
 # Certificate authorities, for brokers with TLS.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 COPY --from=build /build/target/${PROFILE}/headcount /usr/local/bin/headcount
+COPY LICENSE-APACHE LICENSE-MIT THIRD-PARTY-NOTICES.txt /usr/share/doc/headcount/
 # For the service `secrets` of docker-compose.yml.
 COPY deploy/make-secrets.sh /usr/local/share/headcount/make-secrets.sh
 

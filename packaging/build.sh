@@ -14,7 +14,7 @@ fi
 
 rm -rf "$stage"
 mkdir -p "$out"
-cp -R packaging/. LICENSE-* rust-toolchain.toml "$stage"
+cp -R packaging/. LICENSE-* THIRD-PARTY-NOTICES.txt rust-toolchain.toml "$stage"
 sed "s/^version = .*/version = \"$version\"/" packaging/Cargo.toml >"$stage/Cargo.toml"
 units='headcount.service headcount-backup.service headcount-backup.timer'
 for unit in $units; do sed 's|/usr/local/bin/|/usr/bin/|' "deploy/$unit" >"$stage/debian/$unit"; done
@@ -33,7 +33,9 @@ mkdir -p bash-completion/completions fish/vendor_completions.d zsh/site-function
 ../bin/headcount completions fish >fish/vendor_completions.d/headcount.fish
 ../bin/headcount completions zsh >zsh/site-functions/_headcount
 ../bin/headcount man man/man1
-for file in README.md CHANGELOG.md LICENSE-APACHE LICENSE-MIT; do cp "$checkout/$file" doc/headcount; done
+for file in README.md CHANGELOG.md LICENSE-APACHE LICENSE-MIT THIRD-PARTY-NOTICES.txt; do
+    cp "$checkout/$file" doc/headcount
+done
 for unit in $units; do cp "$checkout/deploy/$unit" doc/headcount; done
 
 cd "$stage"

@@ -40,9 +40,17 @@ within_a_minute() {
     echo "$1: installed and answered in $(($(date +%s) - begun)) s"
 }
 
+# Checks that the folder $1 has our licences, and the further files that are named.
+has_licences() {
+    folder=$1
+    shift
+    for file in LICENSE-APACHE LICENSE-MIT "$@"; do cmp "$checkout/$file" "$folder/$file"; done
+}
+
 within_a_minute archive 'mkdir prefix
     tar -xzf headcount-*-*.tar.gz -C prefix --strip-components 1
     sh answers.sh prefix/bin/headcount serve --data-dir archive-data'
+has_licences prefix/share/doc/headcount THIRD-PARTY-NOTICES.txt
 test -s prefix/share/man/man1/headcount.1
 test -s prefix/share/bash-completion/completions/headcount
 test "$(objdump -t prefix/bin/headcount | grep -cx 'no symbols')" = 1
@@ -51,8 +59,16 @@ sha256sum <prefix/bin/headcount >headcount.sum
 within_a_minute wheel 'pip install --quiet --no-index headcount_server-*.whl
     sh answers.sh headcount-server serve --data-dir wheel-data'
 cmp prefix/bin/headcount venv/bin/headcount
+has_licences venv/lib/python*/site-packages/headcount_server-*.dist-info/licenses THIRD-PARTY-NOTICES.txt
 
 within_a_minute deb "$(test "$(id -u)" = 0 || echo sudo) sh test-deb.sh"
+dpkg-deb --extract ./*.deb deb
+has_licences deb/usr/share/doc/headcount THIRD-PARTY-NOTICES.txt
+
+for crate in *.crate; do
+    tar -xzf "$crate"
+    has_licences "${crate%.crate}"
+done
 
 headcount serve --listen 127.0.0.1:0 --log warn >service &
 service=$!
@@ -67,6 +83,7 @@ python_client() {
     sed -n '/^```python/,/^```/p' "$checkout/README.md" |
         sed "/^\`/d; s|http://localhost:3000|$url|; s/asd/$1/" | python
     has_one_item "$1"
+    has_licences venv/lib/python*/site-packages/headcount-*.dist-info/licenses
     pip uninstall --quiet --yes headcount
     echo "Python client from $1: counted"
 }
@@ -77,6 +94,7 @@ python_client git "git+file://$checkout#subdirectory=clients/python"
 echo '{}' >package.json
 npm install --offline --no-audit --no-fund ./headcount-*.tgz
 test -s node_modules/headcount/dist/index.d.ts
+has_licences node_modules/headcount
 node --input-type=module <<END
 import { Client } from "headcount";
 const client = new Client("$url");

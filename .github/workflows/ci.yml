@@ -171,6 +171,9 @@ jobs:
           version=${GITHUB_REF_NAME#v}
           docker build --tag "headcount:$version" .
           test "$(docker run --rm "headcount:$version" --version)" = "headcount $version"
+          for file in LICENSE-APACHE LICENSE-MIT THIRD-PARTY-NOTICES.txt; do
+            docker run --rm --entrypoint cat "headcount:$version" "/usr/share/doc/headcount/$file" | cmp - "$file"
+          done
           docker save --output headcount-image.tar "headcount:$version"
           sha256sum headcount-image.tar >SHA256SUMS
       - uses: actions/upload-artifact@v6

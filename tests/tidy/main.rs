@@ -10,6 +10,7 @@ mod image;
 mod layers;
 mod links;
 mod measures;
+mod notices;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -21,13 +21,22 @@ pub struct Options {
     /// For tests: try the training workload, compress less, and write to target/xtask/dist/out
     #[arg(long)]
     trial: bool,
+    /// Build nothing, but write THIRD-PARTY-NOTICES.txt again, after a change of dependencies
+    #[arg(long, conflicts_with_all = ["program", "trial"])]
+    notices: bool,
 }
 
-/// Replaces `target/packages` with the packages for this system.
+/// Replaces `target/packages` with the packages for this system, or renews the notices that they
+/// carry.
 ///
 /// # Errors
 /// A tool is missing, or a build fails.
 pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
+    if options.notices {
+        tools::prepare(workspace, &["cc", "cargo-about"], options.install)?;
+        let mut write = workspace.shell("python3 packaging/notices.py");
+        return run_command(&mut write, BUILD_LIMIT);
+    }
     let find = |path: &PathBuf| {
         let found = path.canonicalize();
         found.map_err(|why| format!("--program {}: {why}", path.display()))
