@@ -1,5 +1,6 @@
 //! The settings of nodes. Each is declared once, here: name, type, default, range, unit and help.
-//! A command has the settings of the groups that its arguments flatten.
+//! A command has the settings of the groups that its arguments flatten. New settings go into the
+//! private module `further`.
 //!
 //! Invariant: every limit of the program is a setting or a named constant. An invalid setting ends
 //! the program before it starts anything, with one line that names the setting, the source of its
@@ -13,6 +14,7 @@
 mod access;
 mod cluster;
 mod division;
+mod further;
 mod log_filter;
 mod reload;
 mod sources;
@@ -23,6 +25,7 @@ mod values;
 pub use access::{KeysFileArgs, KeysPlaceArgs, TlsArgs};
 pub use cluster::{BrokerArgs, ClusterArgs, NameArgs, SecretArgs};
 pub use division::{DivisionArgs, PartitionsArgs, partitions};
+pub(crate) use further::{AllCoordinatorArgs, AllCounterArgs, AllServeArgs, with_further_settings};
 pub use reload::Reload;
 pub(crate) use sources::has_credentials;
 pub use sources::{InvalidSetting, Sources};
@@ -62,9 +65,9 @@ const STRONG_READS_MAX: usize = 256;
 /// The commands that run a node, with their settings.
 pub(crate) fn nodes() -> [Command; 3] {
     [
-        ServeArgs::augment_args(Command::new("serve")),
-        CoordinatorArgs::augment_args(Command::new("coordinator")),
-        CounterArgs::augment_args(Command::new("counter")),
+        AllServeArgs::augment_args(Command::new("serve")),
+        AllCoordinatorArgs::augment_args(Command::new("coordinator")),
+        AllCounterArgs::augment_args(Command::new("counter")),
     ]
 }
 

@@ -14,7 +14,7 @@ use super::reload::keys::open_keys;
 use super::reload::scheme_watch::Changes;
 use super::system::{barrier_epochs, new_epoch, new_life};
 use super::{Listening, NodeError};
-use crate::config::{CoordinatorArgs, DivisionArgs, Reload};
+use crate::config::{AllCoordinatorArgs, CoordinatorArgs, DivisionArgs, Reload};
 use headcount_cluster::partitions::{ClusterPart, Parts, follow_changes, partitions};
 use headcount_cluster::{Connect, CoordinatorNode, CoordinatorSettings};
 use headcount_coordinator::{Coordinator, PartitionedCoordinator};
@@ -37,6 +37,17 @@ pub async fn coordinator(
     reload: Reload,
     listening: impl FnOnce(Listening),
 ) -> Result<(), NodeError> {
+    let settings = AllCoordinatorArgs::around(config).map_err(super::without_defaults)?;
+    coordinator_with(settings, reload, listening).await
+}
+
+/// Like [`coordinator()`], which leaves the further settings at their defaults.
+pub(crate) async fn coordinator_with(
+    settings: AllCoordinatorArgs,
+    reload: Reload,
+    listening: impl FnOnce(Listening),
+) -> Result<(), NodeError> {
+    let AllCoordinatorArgs { exported: config } = settings;
     let Lifecycle {
         supervisor,
         metrics,

@@ -119,6 +119,12 @@ pub enum NodeError {
     CloseTimedOut,
 }
 
+/// The error for a further setting whose default is missing or invalid.
+fn without_defaults(error: impl ToString) -> NodeError {
+    let (key, detail) = ("a default", error.to_string());
+    NodeError::Setting { key, detail }
+}
+
 /// What a node reports once it listens.
 #[derive(Debug)]
 pub enum Listening {

@@ -17,7 +17,7 @@ use super::lifecycle::{Lifecycle, end};
 use super::local_partition::{LocalPartition, partitioning, start_all};
 use super::reload::keys::open_keys;
 use super::{CLOSE_TIMEOUT, Listening, NodeError};
-use crate::config::{Reload, ServeArgs};
+use crate::config::{AllServeArgs, Reload, ServeArgs};
 use headcount_coordinator::Coordinator;
 use headcount_http::{self as http, App, BackupStores};
 use headcount_model::Origin;
@@ -36,6 +36,17 @@ pub async fn serve(
     reload: Reload,
     listening: impl FnOnce(Listening),
 ) -> Result<(), NodeError> {
+    let settings = AllServeArgs::around(config).map_err(super::without_defaults)?;
+    serve_with(settings, reload, listening).await
+}
+
+/// Like [`serve()`], which leaves the further settings at their defaults.
+pub(crate) async fn serve_with(
+    settings: AllServeArgs,
+    reload: Reload,
+    listening: impl FnOnce(Listening),
+) -> Result<(), NodeError> {
+    let AllServeArgs { exported: config } = settings;
     check_data_dir(&config)?;
     let partitioning = partitioning(&config);
     let stores = usize::from(partitioning.count());

@@ -23,7 +23,9 @@ use crate::cli::readings::ReadingsArgs;
 use crate::cli::spend::SpendArgs;
 use crate::cli::taking_back::{EraseArgs, ExpireArgs, PurgeArgs, VoidArgs};
 use crate::cli::usage::{CohortsArgs, UsageArgs};
-use crate::config::{CoordinatorArgs, CounterArgs, InvalidSetting, ServeArgs, StoreArgs};
+use crate::config::{
+    CoordinatorArgs, CounterArgs, InvalidSetting, ServeArgs, StoreArgs, with_further_settings,
+};
 
 const BACKUP_RETRY_HELP: &str = "How long a backup into a directory waits if the service fails \
     after the backup has begun. auto is 5min";
@@ -59,6 +61,7 @@ Load readings, and bill May's tokens:
 #[derive(Debug, Parser)]
 #[command(name = "headcount", version, after_help = EXAMPLES,
           override_usage = "headcount [COMMAND]")]
+#[command(mut_subcommands = with_further_settings)]
 pub(crate) struct CommandLine {
     #[command(subcommand)]
     pub(crate) command: Command,

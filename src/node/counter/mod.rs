@@ -19,7 +19,7 @@ use super::data_dir::stores::refuse_file;
 use super::lifecycle::{Lifecycle, end};
 use super::reload::scheme_watch::Changes;
 use super::{CLOSE_TIMEOUT, Listening, NodeError};
-use crate::config::{CounterArgs, DivisionArgs, Reload};
+use crate::config::{AllCounterArgs, CounterArgs, DivisionArgs, Reload};
 use headcount_cluster::partitions::partitions;
 use headcount_http::{self as http, AccessLimits, BodyLimits, CounterApp};
 use headcount_log_amqp::AmqpOptions;
@@ -43,6 +43,17 @@ pub async fn counter(
     reload: Reload,
     listening: impl FnOnce(Listening),
 ) -> Result<(), NodeError> {
+    let settings = AllCounterArgs::around(config).map_err(super::without_defaults)?;
+    counter_with(settings, reload, listening).await
+}
+
+/// Like [`counter()`], which leaves the further settings at their defaults.
+pub(crate) async fn counter_with(
+    settings: AllCounterArgs,
+    reload: Reload,
+    listening: impl FnOnce(Listening),
+) -> Result<(), NodeError> {
+    let AllCounterArgs { exported: config } = settings;
     let (name, data_dir) = (&config.name.name, &config.store.dir.data_dir);
     refuse_file(data_dir, "--data-dir")?;
     let known = known(&config)?;
