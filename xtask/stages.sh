@@ -259,7 +259,7 @@ stage_kubernetes() {
 
 stage_python() {
     ruff check --no-cache
-    mypy --strict --ignore-missing-imports --cache-dir "$TARGET/mypy" benchmarks testing/kubernetes examples
+    mypy --strict --ignore-missing-imports --cache-dir "$TARGET/mypy" benchmarks testing/kubernetes examples packaging
     mypy --strict --python-executable "$TOOLS/clients/bin/python" --cache-dir "$TARGET/mypy-clients" clients/python/src
 }
 

@@ -67,7 +67,10 @@ const RULES: [(&str, &str); 33] = [
         "docs/guides/retention.md docs/cluster/rabbitmq.md docs/cluster/three-machines.md",
         "cluster-long",
     ),
-    ("README.md packaging/ .github/", "unit packages"),
+    (
+        "README.md THIRD-PARTY-NOTICES.txt *LICENSE-APACHE *LICENSE-MIT packaging/ .github/",
+        "unit packages",
+    ),
     (
         "deploy/ Dockerfile docker-compose.yml .dockerignore",
         "deploy unit integration risks cluster",
@@ -143,7 +146,7 @@ mod tests {
 
     #[test]
     fn a_path_has_the_stages_of_all_its_rules() {
-        assert_eq!(selected("LICENSE-MIT"), "tidy");
+        assert_eq!(selected(".gitattributes"), "tidy");
         assert_eq!(
             selected("docs/guides/events.md"),
             "clients integration tidy unit"
