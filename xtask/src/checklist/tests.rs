@@ -79,13 +79,13 @@ fn docs_and_commits_keep_a_result_and_every_change_of_code_drops_it() {
     let checkout = Checkout::new();
     checkout.pass(STAGES[0], "");
     assert_eq!(checkout.left(None), "ab");
-    checkout.sh("echo 2 | tee README.md a/notes.md docs/plot.svg target/x >/dev/null; commit");
+    checkout.sh("touch a/notes.md docs/reports/results.json target/x; commit; echo 2 > README.md");
     assert_eq!(checkout.left(Some(Resume::Same)), "b");
     for change in ["echo 2 > b/x", "touch 'b/new é'", "rm b/x", "mv b/x b/y"] {
         checkout.sh(change);
         assert_eq!(checkout.left(Some(Resume::Same)), "ab", "{change}");
         assert_eq!(checkout.left(Some(Resume::Untouched)), "b", "{change}");
-        checkout.sh("git clean -qf; git checkout -q .");
+        checkout.sh("git clean -qf; git checkout -q b");
         assert_eq!(checkout.left(Some(Resume::Same)), "b", "{change}");
     }
     checkout.sh("echo 2 > a/x");
