@@ -8,6 +8,7 @@ use std::fmt::Display;
 use std::io::IsTerminal;
 use std::process::ExitCode;
 
+use clap::FromArgMatches;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use rustix::process::{Resource, getrlimit, setrlimit};
@@ -20,7 +21,9 @@ use tracing_subscriber::EnvFilter;
 use crate::cli::{
     self, ClusterCommand, Command, Demo, DemoArgs, DemoError, EXIT_USAGE, ErrorFormat, Invocation,
 };
-use crate::config::{CommonArgs, Reload, SecretArgs, ServeArgs, TlsArgs, has_credentials};
+use crate::config::{
+    AllServeArgs, CommonArgs, NodeSettings, Reload, SecretArgs, TlsArgs, has_credentials,
+};
 use crate::node::{self, Listening, NodeError};
 use crate::telemetry::{self, LogLine};
 
@@ -72,19 +75,11 @@ fn forbid_core_dumps() {
 async fn execute(invocation: Invocation, format: ErrorFormat) -> ExitCode {
     let retry = invocation.backup_retry;
     match invocation.command {
-        Command::Serve(args) => {
-            let greet = start_logs(&args.common);
-            ran(serve(*args, Box::new(greet)).await, format)
-        }
-        Command::Coordinator(args) => {
-            let greet = start_logs(&args.common);
-            let reload = reload(&args.common, &args.cluster.secret);
-            ran(node::coordinator(*args, reload, greet).await, format)
-        }
-        Command::Counter(args) => {
-            let greet = start_logs(&args.common);
-            let reload = reload(&args.common, &args.cluster.secret);
-            ran(node::counter(*args, reload, greet).await, format)
+        Command::Serve(_) | Command::Coordinator(_) | Command::Counter(_) => {
+            match NodeSettings::from_arg_matches(&invocation.matches) {
+                Ok(settings) => ran(run_node(settings).await, format),
+                Err(error) => failed(error, format, EXIT_USAGE),
+            }
         }
         Command::Demo(args) => match demo(&args).await {
             Ok(ended) => ran(ended, format),
@@ -129,6 +124,27 @@ async fn execute(invocation: Invocation, format: ErrorFormat) -> ExitCode {
     }
 }
 
+async fn run_node(settings: NodeSettings) -> Result<(), NodeError> {
+    match settings {
+        NodeSettings::Serve(settings) => {
+            let greet = start_logs(&settings.exported.common);
+            serve(*settings, Box::new(greet)).await
+        }
+        NodeSettings::Coordinator(settings) => {
+            let args = &settings.exported;
+            let greet = start_logs(&args.common);
+            let reload = reload(&args.common, &args.cluster.secret);
+            node::coordinator_with(*settings, reload, greet).await
+        }
+        NodeSettings::Counter(settings) => {
+            let args = &settings.exported;
+            let greet = start_logs(&args.common);
+            let reload = reload(&args.common, &args.cluster.secret);
+            node::counter_with(*settings, reload, greet).await
+        }
+    }
+}
+
 async fn load(args: &cli::LoadArgs, format: ErrorFormat) -> ExitCode {
     match cli::load(args).await {
         Ok(()) => ExitCode::SUCCESS,
@@ -153,18 +169,18 @@ async fn bench(args: &cli::BenchArgs, format: ErrorFormat) -> ExitCode {
 
 /// Runs the whole service. Boxing lets `serve` and `demo` share one compiled copy.
 fn serve(
-    args: ServeArgs,
+    settings: AllServeArgs,
     listening: Box<dyn FnOnce(Listening)>,
 ) -> LocalBoxFuture<'static, Result<(), NodeError>> {
-    let reload = reload(&args.common, &args.secret);
-    node::serve(args, reload, listening).boxed_local()
+    let reload = reload(&settings.exported.common, &settings.exported.secret);
+    node::serve_with(settings, reload, listening).boxed_local()
 }
 
 /// Runs a service, and fills it once it listens. Returns how the service ended.
 async fn demo(args: &DemoArgs) -> Result<Result<(), NodeError>, DemoError> {
     let demo = Demo::new()?;
     let settings = demo.settings(args)?;
-    let common = &settings.common;
+    let common = &settings.exported.common;
     telemetry::start_logs(EnvFilter::new(&common.log), common.log_format);
     let (tell, listening) = oneshot::channel();
     let filled = async {

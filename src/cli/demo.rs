@@ -10,7 +10,7 @@ use std::iter::repeat_n;
 use std::time::Duration;
 
 use bytes::Bytes;
-use clap::{Args, Command, FromArgMatches};
+use clap::Args;
 use jiff::Timestamp;
 use rustix::process::{Signal, getpid, kill_process};
 use tempfile::TempDir;
@@ -19,7 +19,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::client::retry::{Retry, RetryArgs};
 use super::output::print::print;
-use crate::config::{ServeArgs, address};
+use crate::config::{AllServeArgs, address, defaults};
 use headcount_client::{ClientError, PublicClient};
 use headcount_net::SocketAddress;
 
@@ -106,14 +106,11 @@ impl Demo {
     }
 
     /// The demo service's settings, which ignore the environment.
-    pub(crate) fn settings(&self, args: &DemoArgs) -> Result<ServeArgs, DemoError> {
-        let defaults = ServeArgs::augment_args(Command::new("demo"))
-            .mut_args(|arg| arg.env(None::<&str>))
-            .try_get_matches_from(["demo", "--log", "warn"])?;
-        let mut settings = ServeArgs::from_arg_matches(&defaults)?;
-        settings.store.dir.data_dir = self.0.path().join("data");
-        settings.common.listen = args.listen.clone();
-        settings.api.insecure = args.insecure;
+    pub(crate) fn settings(&self, args: &DemoArgs) -> Result<AllServeArgs, DemoError> {
+        let mut settings: AllServeArgs = defaults(&["--log", "warn"])?;
+        settings.exported.store.dir.data_dir = self.0.path().join("data");
+        settings.exported.common.listen = args.listen.clone();
+        settings.exported.api.insecure = args.insecure;
         Ok(settings)
     }
 

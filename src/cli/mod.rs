@@ -59,7 +59,7 @@ use std::ffi::OsString;
 use std::io::IsTerminal;
 
 use clap::error::{ContextKind, ContextValue};
-use clap::{CommandFactory, FromArgMatches};
+use clap::{ArgMatches, CommandFactory, FromArgMatches};
 
 use crate::config::Sources;
 
@@ -77,11 +77,13 @@ pub fn parse(args: impl IntoIterator<Item = OsString>) -> (ErrorFormat, Result<C
     (format, parsed.map(|invocation| invocation.command))
 }
 
-/// A command, and the flag that its exported arguments lack.
+/// A command, and what its exported arguments lack.
 pub(crate) struct Invocation {
     pub(crate) command: Command,
     /// The `--retry-for-s` of `backup`.
     pub(crate) backup_retry: RetryArgs,
+    /// All values, among them the further settings of a node.
+    pub(crate) matches: ArgMatches,
 }
 
 /// Does the same as [`parse`].
@@ -120,15 +122,17 @@ fn command_of(sources: &Sources, format: ErrorFormat) -> Result<Invocation, Stri
     let backup_retry = RetryArgs {
         retry_for_s: retry_for_s.unwrap_or_default(),
     };
-    let parsed = matches.and_then(|matches| CommandLine::from_arg_matches(&matches));
+    let parsed =
+        matches.and_then(|matches| Ok((CommandLine::from_arg_matches(&matches)?, matches)));
     match (parsed, sources.fault()) {
         (Err(error), _) if !error.use_stderr() => error.exit(),
         // Report an unusable source first: it can make required settings appear missing.
         (_, Some(fault)) => Err(fault.clone()),
-        (Ok(CommandLine { command }), None) => match command.check() {
+        (Ok((CommandLine { command }, matches)), None) => match command.check() {
             Ok(()) => Ok(Invocation {
                 command,
                 backup_retry,
+                matches,
             }),
             Err(invalid) => Err(sources.line(invalid.key, invalid.fault)),
         },

@@ -9,7 +9,7 @@
     reason = "the documentation of a setting is also its help"
 )]
 
-use clap::{Arg, Args, Command};
+use clap::{Arg, Args, Command, Subcommand};
 
 use super::{CoordinatorArgs, CounterArgs, ServeArgs, nodes};
 
@@ -32,6 +32,14 @@ pub(crate) struct AllCoordinatorArgs {
 pub(crate) struct AllCounterArgs {
     #[command(flatten)]
     pub(crate) exported: CounterArgs,
+}
+
+/// A command that runs a node, with all its settings.
+#[derive(Debug, Subcommand)]
+pub(crate) enum NodeSettings {
+    Serve(Box<AllServeArgs>),
+    Coordinator(Box<AllCoordinatorArgs>),
+    Counter(Box<AllCounterArgs>),
 }
 
 impl AllServeArgs {

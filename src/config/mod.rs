@@ -25,7 +25,9 @@ mod values;
 pub use access::{KeysFileArgs, KeysPlaceArgs, TlsArgs};
 pub use cluster::{BrokerArgs, ClusterArgs, NameArgs, SecretArgs};
 pub use division::{DivisionArgs, PartitionsArgs, partitions};
-pub(crate) use further::{AllCoordinatorArgs, AllCounterArgs, AllServeArgs, with_further_settings};
+pub(crate) use further::{
+    AllCoordinatorArgs, AllCounterArgs, AllServeArgs, NodeSettings, defaults, with_further_settings,
+};
 pub use reload::Reload;
 pub(crate) use sources::has_credentials;
 pub use sources::{InvalidSetting, Sources};

@@ -24,7 +24,9 @@ pub(crate) use backup::repair::FoundBackup;
 pub use backup::restore::{restore, restore_for, restore_from};
 pub use backup::{Copied, CopyError};
 pub use coordinator::coordinator;
+pub(crate) use coordinator::coordinator_with;
 pub use counter::counter;
+pub(crate) use counter::counter_with;
 pub use counter::retirement::remove_gone;
 pub use data_dir::consistency::{check_dir, date};
 pub use data_dir::partition_dirs::{is_used, stores_in, whole_of};
@@ -40,6 +42,7 @@ pub use operator::{remake_queue, remove_counter, seal_cluster, skip_poison};
 pub(crate) use reload::expiry::Expiry;
 pub use repartition::{RepartitionError, repartition};
 pub use serve::serve;
+pub(crate) use serve::serve_with;
 
 use std::path::PathBuf;
 use std::time::Duration;
