@@ -18,8 +18,8 @@ use headcount_coordinator::{
     ReportedState,
 };
 use headcount_log_amqp::{
-    AcrossPartitions, AmqpLog, AmqpOptions, AmqpRole, Announcement, LogStatus, NamedCounters,
-    Nodes, Presence, Role, Sighting, SpendLock,
+    AcrossPartitions, AmqpLog, AmqpOptions, AmqpRole, Announcement, HeardNode, LogStatus,
+    NamedCounters, Nodes, Presence, Role, SpendLock,
 };
 use headcount_model::{BarrierEpochs, CounterName, Epoch};
 use headcount_rpc::Replica;
@@ -239,7 +239,7 @@ impl Membership {
             let mut present = Arc::clone(&nodes.borrow_and_update());
             if !removed.is_empty() {
                 Arc::make_mut(&mut present)
-                    .retain(|_, sighting| !is_one_of(&sighting.announcement, &removed));
+                    .retain(|_, heard| !is_one_of(&heard.announcement, &removed));
             }
             self.update(&present);
             let is_other = |now: &LogStatus| now.removed != removed || now.named != named;
@@ -292,11 +292,11 @@ impl Membership {
     fn update(&self, nodes: &Nodes) {
         let coordinator = &self.coordinator;
         coordinator.note_neighbours(nodes.values().filter_map(neighbour).collect());
-        for sighting in nodes.values() {
-            let node = &sighting.announcement;
+        for heard in nodes.values() {
+            let node = &heard.announcement;
             if node.role == Role::Counter && !node.is_unmet {
                 coordinator.note_reported_state(&node.name, |state| {
-                    state.seen_at = Some(sighting.seen_at);
+                    state.seen_at = Some(heard.seen_at);
                     state.url = Some(node.url.clone());
                     state.moving = self.moving(&node.name);
                 });
@@ -328,8 +328,8 @@ fn is_one_of(node: &Announcement, counters: &BTreeMap<CounterName, Instant>) -> 
 }
 
 /// Describes an announced node: a coordinator's epoch, or the batch format that a counter reads.
-fn neighbour(sighting: &Sighting) -> Option<Neighbour> {
-    let node = &sighting.announcement;
+fn neighbour(heard: &HeardNode) -> Option<Neighbour> {
+    let node = &heard.announcement;
     let role = match node.role {
         Role::Coordinator => NeighbourRole::Appends(node.epoch),
         Role::Counter => NeighbourRole::Reads(node.wire_version),
@@ -339,7 +339,7 @@ fn neighbour(sighting: &Sighting) -> Option<Neighbour> {
         name: node.name.clone(),
         release: node.version.clone(),
         url: node.url.clone(),
-        seen_at: sighting.seen_at,
+        seen_at: heard.seen_at,
         role,
         named: node.named.clone(),
         reaches: node.reaches.clone(),

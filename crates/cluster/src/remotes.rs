@@ -54,7 +54,7 @@ impl Remotes {
         let mut changes = Changes::default();
         let counters: BTreeMap<&str, &Announcement> = nodes
             .values()
-            .map(|sighting| &*sighting.announcement)
+            .map(|heard| &*heard.announcement)
             .filter(|node| node.role == Role::Counter && !node.is_unmet)
             .filter(|node| !node.is_arriving())
             .map(|node| (node.name.as_str(), node))
@@ -151,7 +151,7 @@ pub(crate) fn detect_conflicts(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headcount_log_amqp::Sighting;
+    use headcount_log_amqp::HeardNode;
 
     #[test]
     fn a_counter_with_an_invalid_url_is_ignored_and_not_tried_again() {
@@ -161,7 +161,7 @@ mod tests {
             *counted.lock() += 1;
             Err("invalid URL".to_owned())
         }));
-        let sighting = Sighting {
+        let heard = HeardNode {
             announcement: Arc::new(Announcement {
                 role: Role::Counter,
                 name: "c1".to_owned(),
@@ -169,7 +169,7 @@ mod tests {
             }),
             seen_at: Instant::now(),
         };
-        let nodes = Nodes::from([("c1".to_owned(), sighting)]);
+        let nodes = Nodes::from([("c1".to_owned(), heard)]);
         for _ in 0..2 {
             assert!(remotes.update(&nodes).added.is_empty());
         }

@@ -25,7 +25,7 @@ use headcount_cluster::partitions::{
     follow_changes,
 };
 use headcount_counter::NotHandedOver;
-use headcount_log_amqp::{AmqpOptions, Nodes, Rename, Role, Sighting};
+use headcount_log_amqp::{AmqpOptions, HeardNode, Nodes, Rename, Role};
 use headcount_model::{CounterName, Holders, is_senior_replica, is_younger_replica};
 use headcount_runtime::supervisor::{Ended, Task};
 use headcount_store::StoreReader;
@@ -127,11 +127,8 @@ impl SimCluster {
         let Some(running) = self.running(name) else {
             return;
         };
-        let omits = |sighting: &Sighting| {
-            let (node, is_alive) = (
-                &sighting.announcement,
-                sighting.seen_at.elapsed() < LIVES_FOR,
-            );
+        let omits = |heard: &HeardNode| {
+            let (node, is_alive) = (&heard.announcement, heard.seen_at.elapsed() < LIVES_FOR);
             is_alive
                 && node.role == Role::Coordinator
                 && !node.named.iter().any(|named| named == name)

@@ -92,10 +92,10 @@ impl PartitionMove {
 
 /// Whether a counter recently announced on this broker that it is started and complete.
 pub(super) fn is_heard_complete(nodes: &Nodes, name: &CounterName, now: Instant) -> bool {
-    nodes.values().any(|sighting| {
-        let node = &sighting.announcement;
+    nodes.values().any(|heard| {
+        let node = &heard.announcement;
         let is_it = node.role == Role::Counter && node.name == name.as_str();
-        let is_heard = now.duration_since(sighting.seen_at) <= TIMERS.silent_max && !node.is_unmet;
+        let is_heard = now.duration_since(heard.seen_at) <= TIMERS.silent_max && !node.is_unmet;
         is_it && is_heard && node.complete && node.started == Some(true)
     })
 }
@@ -106,7 +106,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use headcount_log_amqp::{Announcement, Sighting};
+    use headcount_log_amqp::{Announcement, HeardNode};
 
     fn name(text: &str) -> CounterName {
         CounterName::new(text).expect("valid")
@@ -128,17 +128,17 @@ mod tests {
             ..Announcement::default()
         };
         let moved = |announced: &[Announcement], seconds| {
-            let sightings = announced.iter().enumerate().map(|(number, announcement)| {
-                let sighting = Sighting {
+            let heard_nodes = announced.iter().enumerate().map(|(number, announcement)| {
+                let heard = HeardNode {
                     announcement: Arc::new(announcement.clone()),
                     seen_at: start,
                 };
-                (number.to_string(), sighting)
+                (number.to_string(), heard)
             });
             let now = start + Duration::from_secs(seconds);
             let successors = vec![name("b"), name("c")];
             let moving = PartitionMove::new(name("a"), successors);
-            moving.why_needed(&sightings.collect(), now).is_none()
+            moving.why_needed(&heard_nodes.collect(), now).is_none()
         };
         let (b, c, next) = (
             counter("b", true),

@@ -108,7 +108,7 @@ fn is_ready(named: &NamedCounters, next: &[CounterName], nodes: &Nodes, now: Ins
 #[cfg(test)]
 mod tests {
     use super::*;
-    use headcount_log_amqp::{Announcement, Role, Sighting};
+    use headcount_log_amqp::{Announcement, HeardNode, Role};
 
     #[test]
     fn only_new_counters_are_awaited() {
@@ -130,7 +130,7 @@ mod tests {
             let seen_at = now;
             let nodes = [(
                 "c".to_owned(),
-                Sighting {
+                HeardNode {
                     announcement,
                     seen_at,
                 },

@@ -248,7 +248,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use headcount_log_amqp::{Announcement, Role, Sighting};
+    use headcount_log_amqp::{Announcement, HeardNode, Role};
     use headcount_model::Holders;
 
     /// A replica whose successors have everything.
@@ -303,7 +303,7 @@ mod tests {
             });
             (
                 name.to_owned(),
-                Sighting {
+                HeardNode {
                     announcement,
                     seen_at,
                 },

@@ -1,4 +1,4 @@
-//! Writes the rows of large JSON texts: lists of readings and invoice runs. This saves about a
+//! Writes the rows of large JSON texts: lists of readings and of totals. This saves about a
 //! quarter of their CPU time; the only caller, `metering/rows.rs` of the HTTP API, has the figures.
 //!
 //! Invariant: `serde_json` escapes every string that needs it. Unlike a derived `Serialize`, a

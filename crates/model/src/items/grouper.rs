@@ -12,14 +12,14 @@ use crate::{CheckedTenant, GroupName, GroupedItems, Quarter, TenantItems};
 /// Collects valid items, and returns them as [`GroupedItems`].
 #[derive(Default)]
 pub struct Grouper {
-    /// The tenant names of all stretches, concatenated.
+    /// The tenant names of all streaks, concatenated.
     names: String,
-    stretches: SmallVec<[Stretch; 1]>,
+    streaks: SmallVec<[Streak; 1]>,
     ids: IdHasher,
 }
 
 /// Consecutive items of one group.
-struct Stretch {
+struct Streak {
     /// The range of the tenant's name in [`Grouper::names`].
     tenant: std::ops::Range<usize>,
     quarter: Option<Quarter>,
@@ -30,7 +30,7 @@ struct Stretch {
 impl Grouper {
     /// Adds an item, or an event if `quarter` is given.
     pub fn add(&mut self, tenant: CheckedTenant<'_>, quarter: Option<Quarter>, id: &str) {
-        let last = self.stretches.last();
+        let last = self.streaks.last();
         let tenant = match last.filter(|last| self.tenant(last).as_str() == tenant.as_str()) {
             Some(last) if last.quarter == quarter => return self.ids.push(id),
             Some(last) => last.tenant.clone(),
@@ -40,7 +40,7 @@ impl Grouper {
                 begin..self.names.len()
             }
         };
-        self.stretches.push(Stretch {
+        self.streaks.push(Streak {
             tenant,
             quarter,
             first: self.ids.len(),
@@ -52,8 +52,8 @@ impl Grouper {
     #[must_use]
     pub fn finish(mut self) -> GroupedItems {
         let hashes = std::mem::take(&mut self.ids).finish();
-        let stretches = self.stretches.as_slice();
-        if let [only] = stretches {
+        let streaks = self.streaks.as_slice();
+        if let [only] = streaks {
             let group = self.group_name(only);
             return vec![TenantItems {
                 tenant: group,
@@ -62,21 +62,17 @@ impl Grouper {
             .into();
         }
         let hashes_of = |at: &usize| {
-            let end = stretches
-                .get(at + 1)
-                .map_or(hashes.len(), |next| next.first);
-            &hashes[stretches[*at].first..end]
+            let end = streaks.get(at + 1).map_or(hashes.len(), |next| next.first);
+            &hashes[streaks[*at].first..end]
         };
-        let names = stretches
-            .iter()
-            .map(|stretch| self.tenant(stretch).as_str());
+        let names = streaks.iter().map(|streak| self.tenant(streak).as_str());
         let mut groups = Vec::new();
         each_ascending(&names.collect::<Vec<_>>(), |of_tenant| {
-            let quarter = |at: &usize| stretches[*at].quarter;
+            let quarter = |at: &usize| streaks[*at].quarter;
             of_tenant.sort_by_key(quarter);
             for of_group in of_tenant.chunk_by(|one, next| quarter(one) == quarter(next)) {
                 let hashes = concatenated(of_group.iter().map(hashes_of));
-                let group = self.group_name(&stretches[of_group[0]]);
+                let group = self.group_name(&streaks[of_group[0]]);
                 groups.push(TenantItems {
                     tenant: group,
                     hashes,
@@ -86,14 +82,14 @@ impl Grouper {
         groups.into()
     }
 
-    fn tenant(&self, stretch: &Stretch) -> CheckedTenant<'_> {
-        CheckedTenant(&self.names[stretch.tenant.clone()])
+    fn tenant(&self, streak: &Streak) -> CheckedTenant<'_> {
+        CheckedTenant(&self.names[streak.tenant.clone()])
     }
 
-    fn group_name(&self, stretch: &Stretch) -> GroupName {
-        match stretch.quarter {
-            Some(quarter) => GroupName::of_sightings(self.tenant(stretch), quarter),
-            None => self.tenant(stretch).into(),
+    fn group_name(&self, streak: &Streak) -> GroupName {
+        match streak.quarter {
+            Some(quarter) => GroupName::of_sightings(self.tenant(streak), quarter),
+            None => self.tenant(streak).into(),
         }
     }
 }

@@ -19,11 +19,11 @@
 //! A list of texts is a sequence of NUL-terminated strings. It is stored as its plain length, its
 //! compressed length (0 if uncompressed), and the zstd frame or the plain bytes.
 //!
-//! A summary has only the sum of each meter. Its revision is 4 times the stretch's milliseconds,
+//! A summary has only the sum of each meter. Its revision is 4 times the range's milliseconds,
 //! plus its [`Detail`].
 
 use super::numbers::{length, take_bytes};
-use super::summary::{Detail, Stretch, put_fields};
+use super::summary::{Detail, SummaryRange, put_fields};
 use super::texts::take_compressed;
 use super::{Chunk, ChunkRow, ID_BYTES_MAX, Kind, NO_HASH, amounts};
 use crate::util::bytes::Cursor;
@@ -98,7 +98,7 @@ fn row_with(labels: &str) -> (ChunkRow<'_>, usize) {
 
 /// The same summary row in the current form, flagged as having neither maxima nor digests.
 fn upgraded_summary<'r>(row: ChunkRow<'r>, buffer: &'r mut Vec<u8>) -> ChunkRow<'r> {
-    let stretch = Stretch {
+    let range = SummaryRange {
         first_ms: row.time_ms.saturating_sub(row.revision >> 2),
         last_ms: row.time_ms,
         detail: Detail::of(row.revision),
@@ -110,7 +110,7 @@ fn upgraded_summary<'r>(row: ChunkRow<'r>, buffer: &'r mut Vec<u8>) -> ChunkRow<
         put_fields(buffer, sum, Decimal::ZERO, Digest::default());
     }
     ChunkRow {
-        revision: stretch.revision(),
+        revision: range.revision(),
         amounts: buffer,
         ..row
     }

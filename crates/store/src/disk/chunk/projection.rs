@@ -11,7 +11,7 @@ use hashbrown::HashSet;
 use super::codec::{Columns, Decoder, FixedColumns, decode_dimension, is_legacy};
 use super::dimensions::{Column, Schema};
 use super::numbers::{Short, take_bytes};
-use super::summary::{Field, Stretch};
+use super::summary::{Field, SummaryRange};
 use super::texts::Texts;
 use super::{Chunk, Kind, Slot, amounts, meters_of, names_of, wide};
 use crate::util::bytes::Cursor;
@@ -115,9 +115,9 @@ impl Projection {
         }
     }
 
-    /// The stretch of a summary row.
-    pub(crate) fn stretch(&self, at: usize) -> Stretch {
-        Stretch::of(self.times_ms[at], self.revisions[at])
+    /// The range of a summary row.
+    pub(crate) fn range(&self, at: usize) -> SummaryRange {
+        SummaryRange::of(self.times_ms[at], self.revisions[at])
     }
 }
 

@@ -1,4 +1,4 @@
-//! A summary: the counts, sums, maxima and digests of a stretch (a time range) of one tenant's
+//! A summary: the counts, sums, maxima and digests of a time range of one tenant's
 //! lines (signed list entries), grouped by shape and dimensions.
 //!
 //! Invariant: adding a summary equals adding its lines. Its size is bounded: with too many groups
@@ -10,7 +10,7 @@
 //! | column | content |
 //! |---|---|
 //! | shape, dimensions | the group's. A dropped dimension keeps its name, and has an empty text |
-//! | time | the time of the stretch's last line |
+//! | time | the time of the range's last line |
 //! | revision | 16 times the milliseconds since the first line, plus the [`Detail`], |
 //! | | plus 4 if no line is negative, plus 8 if there are digests |
 //! | count | the signed number of the group's lines |
@@ -26,7 +26,7 @@ use super::{Chunk, ChunkRow, Kind, NO_HASH, amounts, meters_of, names_of};
 use headcount_model::{Decimal, Digest, EntryHasher, push_text, texts_in};
 
 /// The number of lines from which a summary pays off.
-pub(crate) const STRETCH_LINES_MIN: usize = 256;
+pub(crate) const RANGE_LINES_MIN: usize = 256;
 /// The maximum number of groups in a summary. A kept dimension's code must fit in a byte.
 const GROUPS_MAX: usize = 128;
 /// With fewer lines per group, a summary saves too little and is made coarser.
@@ -43,9 +43,9 @@ const FLAG_BITS: u32 = 4;
 pub(crate) enum Field {
     /// The signed sum.
     Value,
-    /// The greatest value. Valid if the stretch [is positive](Stretch::is_positive).
+    /// The greatest value. Valid if the range [is positive](SummaryRange::is_positive).
     Max,
-    /// The digest of the whole stretch in the first row with the meter, and 0 in later rows. A
+    /// The digest of the whole range in the first row with the meter, and 0 in later rows. A
     /// digest per group would double a summary's size.
     Digest,
 }
@@ -88,7 +88,7 @@ impl Detail {
 /// The inclusive time range of a summary, which covers all the tenant's lines in that range in its
 /// run or memtable chunk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Stretch {
+pub(crate) struct SummaryRange {
     pub(crate) first_ms: u64,
     pub(crate) last_ms: u64,
     pub(crate) detail: Detail,
@@ -97,8 +97,8 @@ pub(crate) struct Stretch {
     pub(crate) has_digests: bool,
 }
 
-impl Stretch {
-    /// Decodes the stretch from the time and the revision of a summary row.
+impl SummaryRange {
+    /// Decodes the range from the time and the revision of a summary row.
     #[inline]
     pub(crate) fn of(time_ms: u64, revision: u64) -> Self {
         Self {
@@ -242,7 +242,7 @@ impl Summary {
         self.times_ms = Some((first_ms, last.time_ms));
         self.lines += slots.len();
         self.has_negative |= slots.iter().any(|slot| slot.count < 0);
-        let groups_max = GROUPS_MAX.min(self.lines.max(STRETCH_LINES_MIN) / LINES_PER_GROUP_MIN);
+        let groups_max = GROUPS_MAX.min(self.lines.max(RANGE_LINES_MIN) / LINES_PER_GROUP_MIN);
         if lines.chunk.shapes.len() > groups_max && self.grouping.detail == Detail::Dimensions {
             // Each shape is a group, so dropping dimensions one by one cannot be enough.
             self.grouping.detail = Detail::Meters;
@@ -339,7 +339,7 @@ impl Summary {
         if self.groups.is_empty() {
             self.groups.insert(Default::default(), Totals::default());
         }
-        let stretch = Stretch {
+        let range = SummaryRange {
             first_ms,
             last_ms,
             detail: self.grouping.detail,
@@ -363,7 +363,7 @@ impl Summary {
                 id: "",
                 shape,
                 texts,
-                revision: stretch.revision(),
+                revision: range.revision(),
                 time_ms: last_ms,
                 amounts: &packed,
                 count: *count,

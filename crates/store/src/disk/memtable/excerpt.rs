@@ -246,7 +246,7 @@ impl Content {
 #[derive(Default)]
 pub(crate) struct Excerpt {
     tenants: Vec<(TenantName, Readings<TenantChunks>)>,
-    /// Where the last search ended. Flushes and invoice runs ask for the tenants in order.
+    /// Where the last search ended. Flushes and pages of totals ask for the tenants in order.
     hint: AtomicUsize,
 }
 

@@ -9,7 +9,7 @@ use super::scanner::{Access, Scanner};
 use super::work::Stop;
 use crate::disk::chunk::Kind;
 use crate::disk::chunk::projection::Projection;
-use crate::disk::chunk::summary::Stretch;
+use crate::disk::chunk::summary::SummaryRange;
 use headcount_model::{
     Aggregate, Cell, Digest, GroupKey, METER_CELLS_MAX, TenantCells, TenantName,
 };
@@ -79,8 +79,8 @@ fn add_rows(query: &Query<'_>, projection: &Projection, rows: &[Row], groups: &m
 }
 
 /// A summary has digests only of all its groups together.
-fn digest_access(query: &Query<'_>, stretch: Stretch) -> Access {
-    if stretch.has_digests && query.wanted.names.is_empty() {
+fn digest_access(query: &Query<'_>, range: SummaryRange) -> Access {
+    if range.has_digests && query.wanted.names.is_empty() {
         Access::Summary
     } else {
         Access::Lines
@@ -107,7 +107,7 @@ pub(super) fn read(
             Aggregate::Digest => scanner.scan(
                 tenant,
                 &query.times_ms,
-                &|stretch, _| digest_access(query, stretch),
+                &|range, _| digest_access(query, range),
                 add,
             ),
             Aggregate::Sum | Aggregate::Count | Aggregate::Distinct => {

@@ -147,7 +147,7 @@ impl Begun {
         {
             let is_plain = asked.distinct.is_none() && asked.filter.is_empty();
             if is_plain && asked.by.is_empty() && tenant.is_none() {
-                // An invoice run would fill the cache with totals that summaries give cheaply.
+                // A page of tenants would fill the cache with totals that summaries give cheaply.
                 return;
             }
             let (_, groups_max) = asked.limits();

@@ -3,13 +3,13 @@
 //!
 //! Invariant: if a tenant has summaries in a run, exactly one covers each of its lines there.
 //!
-//! A stretch (the lines of one summary) ends at the first quarter-hour boundary after
-//! [`STRETCH_LINES_MIN`] lines. So a busy tenant has a summary per quarter-hour, and a period in
+//! A range (the lines of one summary) ends at the first quarter-hour boundary after
+//! [`RANGE_LINES_MIN`] lines. So a busy tenant has a summary per quarter-hour, and a period in
 //! any time zone can be summed from summaries alone. A tenant with fewer lines has no summary.
 
 use crate::StoreError;
 use crate::disk::chunk::codec::Encoder;
-use crate::disk::chunk::summary::{STRETCH_LINES_MIN, Summary};
+use crate::disk::chunk::summary::{RANGE_LINES_MIN, Summary};
 use crate::disk::chunk::{Chunk, ChunkRow, Kind, SortKey};
 use crate::disk::run::chunk_rows::{Bounds, StoredChunk};
 use crate::disk::run::writer::RunWriter;
@@ -22,7 +22,7 @@ const LINES_MAX: usize = 512;
 /// The bytes of texts and amounts at which a chunk ends.
 const CHUNK_BYTES_MAX: usize = 64 << 10;
 /// A tenant's summaries are buffered until all its lines are written. Each time the buffer grows by
-/// this many bytes, the stretch length doubles, so that memory grows only logarithmically.
+/// this many bytes, the range length doubles, so that memory grows only logarithmically.
 const WAITING_STEP_BYTES: usize = 2 << 20;
 
 /// The chunk that is being filled.
@@ -54,19 +54,19 @@ impl OpenChunk {
         self.chunk.len() >= rows_max || self.chunk.content_bytes() >= CHUNK_BYTES_MAX
     }
 
-    /// Encodes and empties the chunk. Adds its rows to `stretch`, if given.
+    /// Encodes and empties the chunk. Adds its rows to `range`, if given.
     fn seal(
         &mut self,
         tenant: &TenantName,
         is_last: bool,
         encoder: &mut Encoder,
-        stretch: Option<&mut Summary>,
+        range: Option<&mut Summary>,
     ) -> StoredChunk {
         let last = self.last_key().filter(|_| !is_last);
         let after = std::mem::replace(&mut self.after, last);
         let (bounds, split) = (Bounds { after, last }, self.chunk.split());
-        if let Some(stretch) = stretch {
-            stretch.add(&split);
+        if let Some(range) = range {
+            range.add(&split);
         }
         let stored = StoredChunk::encode(tenant.as_str(), self.kind, &split, bounds, encoder);
         drop(split);
@@ -80,7 +80,7 @@ pub(crate) struct ChunkWriter<'w> {
     output: &'w mut RunWriter,
     encoder: Encoder,
     rows: OpenChunk,
-    stretch: Summary,
+    range: Summary,
     summaries: OpenChunk,
     waiting: Vec<StoredChunk>,
     waiting_bytes: usize,
@@ -95,7 +95,7 @@ impl<'w> ChunkWriter<'w> {
             output,
             encoder: Encoder::default(),
             rows: OpenChunk::new(kind),
-            stretch: Summary::with_digests(),
+            range: Summary::with_digests(),
             summaries: OpenChunk::new(Kind::Summary),
             waiting: Vec::new(),
             waiting_bytes: 0,
@@ -113,14 +113,14 @@ impl<'w> ChunkWriter<'w> {
         let key = SortKey::of(self.rows.kind, row.time_ms, row.hash);
         if let Some(last) = self.rows.last_key().filter(|last| *last != key) {
             (self.output).assert(last < key, "its readings are out of order")?;
-            let lines_min = STRETCH_LINES_MIN << (self.waiting_bytes / WAITING_STEP_BYTES);
-            let ends_stretch = self.stretch.lines() + self.rows.chunk.len() >= lines_min
+            let lines_min = RANGE_LINES_MIN << (self.waiting_bytes / WAITING_STEP_BYTES);
+            let ends_range = self.range.lines() + self.rows.chunk.len() >= lines_min
                 && Quarter::of_ms(last.time_ms) != Quarter::of_ms(key.time_ms);
-            if ends_stretch || self.rows.is_full() {
+            if ends_range || self.rows.is_full() {
                 self.write_rows(tenant, false)?;
             }
-            if ends_stretch {
-                self.end_stretch(tenant);
+            if ends_range {
+                self.end_range(tenant);
             }
         }
         self.rows.chunk.push(row);
@@ -133,8 +133,8 @@ impl<'w> ChunkWriter<'w> {
             return Ok(());
         }
         self.write_rows(tenant, true)?;
-        if self.stretch.lines() > 0 {
-            self.end_stretch(tenant);
+        if self.range.lines() > 0 {
+            self.end_range(tenant);
             let last = self.summaries.seal(tenant, true, &mut self.encoder, None);
             for stored in self.waiting.drain(..).chain([last]) {
                 self.output.push_chunk(&stored)?;
@@ -145,7 +145,7 @@ impl<'w> ChunkWriter<'w> {
     }
 
     fn write_rows(&mut self, tenant: &TenantName, is_last: bool) -> Result<(), StoreError> {
-        let (chunk, mut stretch) = (&self.rows.chunk, None);
+        let (chunk, mut range) = (&self.rows.chunk, None);
         if self.rows.kind == Kind::Record {
             let hashes = (0..chunk.len()).map(|at| chunk.key(Kind::Record, at).hash);
             let ids = GroupName::of_reading_ids(tenant.tenant());
@@ -156,21 +156,21 @@ impl<'w> ChunkWriter<'w> {
             }
             self.values = self.values.wrapping_add(chunk.values());
             let is_only = is_last && self.rows.after.is_none();
-            if !is_only || chunk.len() >= STRETCH_LINES_MIN {
-                stretch = Some(&mut self.stretch);
+            if !is_only || chunk.len() >= RANGE_LINES_MIN {
+                range = Some(&mut self.range);
             }
         }
-        let stored = self.rows.seal(tenant, is_last, &mut self.encoder, stretch);
+        let stored = self.rows.seal(tenant, is_last, &mut self.encoder, range);
         self.output.push_chunk(&stored)
     }
 
-    fn end_stretch(&mut self, tenant: &TenantName) {
+    fn end_range(&mut self, tenant: &TenantName) {
         if self.summaries.is_full() {
             let stored = self.summaries.seal(tenant, false, &mut self.encoder, None);
             self.waiting_bytes += stored.value.len();
             self.waiting.push(stored);
         }
-        std::mem::replace(&mut self.stretch, Summary::with_digests())
+        std::mem::replace(&mut self.range, Summary::with_digests())
             .write_to(&mut self.summaries.chunk);
     }
 }

@@ -4,7 +4,7 @@
 //! Invariant: each negative line cancels one positive line with the same projected columns. Which
 //! one does not matter, since the query cannot tell them apart. So no ids are decoded.
 //!
-//! This is a hash anti-join. The first pass collects the negative lines, and skips the stretches
+//! This is a hash anti-join. The first pass collects the negative lines, and skips the ranges
 //! whose summaries say that they have none. A negative line has the time of the line that it
 //! cancels, so a period with too many of them is joined in windows of time.
 
@@ -17,7 +17,7 @@ use super::scanner::{Access, Scanner, Visit};
 use super::work::Stop;
 use crate::disk::chunk::Kind;
 use crate::disk::chunk::projection::Projection;
-use crate::disk::chunk::summary::Stretch;
+use crate::disk::chunk::summary::SummaryRange;
 use headcount_model::{Decimal, ItemHash, TenantName};
 
 /// The most different negative lines of a window, in about 1 MiB. Tests reach all paths.
@@ -76,9 +76,9 @@ impl Scanner<'_> {
         while !window.is_empty() {
             let mut next_end = window.end;
             let negatives = self.collect_negatives(tenant, &mut window)?;
-            let access = |stretch: Stretch, maxima: &[Decimal]| {
-                let mut cancelled = negatives.within(stretch.first_ms..=stretch.last_ms);
-                if stretch.is_positive && !cancelled.any(|(_, value)| maxima.contains(&value)) {
+            let access = |range: SummaryRange, maxima: &[Decimal]| {
+                let mut cancelled = negatives.within(range.first_ms..=range.last_ms);
+                if range.is_positive && !cancelled.any(|(_, value)| maxima.contains(&value)) {
                     intact
                 } else {
                     Access::Lines
@@ -113,8 +113,8 @@ impl Scanner<'_> {
         window: &mut Range<u64>,
     ) -> Result<Negatives, Stop> {
         let (Negatives(mut found), end) = (Negatives::default(), Cell::new(window.end));
-        let access = |stretch: Stretch, _: &[Decimal]| {
-            if stretch.is_positive || stretch.first_ms >= end.get() {
+        let access = |range: SummaryRange, _: &[Decimal]| {
+            if range.is_positive || range.first_ms >= end.get() {
                 Access::Skip
             } else {
                 Access::Lines

@@ -86,8 +86,8 @@ impl<'q> Query<'q> {
         summaries: &Projection,
         rows: Range<usize>,
     ) -> Option<usize> {
-        let stretch = summaries.stretch(rows.start);
-        let (bucket, times) = self.bucket(stretch.first_ms)?;
+        let range = summaries.range(rows.start);
+        let (bucket, times) = self.bucket(range.first_ms)?;
         let mut columns = self
             .by
             .iter()
@@ -95,9 +95,9 @@ impl<'q> Query<'q> {
         let has_column = |column: &usize| {
             let is_dropped =
                 |at: usize| summaries.has_meter[at] && summaries.dimensions[*column].is_dropped(at);
-            stretch.detail == Detail::Dimensions && !rows.clone().any(is_dropped)
+            range.detail == Detail::Dimensions && !rows.clone().any(is_dropped)
         };
-        let fits = stretch.detail >= Detail::Meters && times.contains(&stretch.last_ms);
+        let fits = range.detail >= Detail::Meters && times.contains(&range.last_ms);
         (fits && columns.all(has_column)).then_some(bucket)
     }
 

@@ -1,6 +1,6 @@
 //! Scans a tenant's lines (signed entries) in a period, source by source, without merging them.
 //!
-//! Invariant: unless the caller skips its stretch, each matching line is visited once: directly, or
+//! Invariant: unless the caller skips its range, each matching line is visited once: directly, or
 //! as part of its summary.
 
 use std::ops::Range;
@@ -10,7 +10,7 @@ use super::merge::ChunkMerge;
 use super::query::{Query, Row};
 use super::work::{Stop, Work};
 use crate::disk::chunk::projection::{Projection, Wanted};
-use crate::disk::chunk::summary::{STRETCH_LINES_MIN, Stretch};
+use crate::disk::chunk::summary::{RANGE_LINES_MIN, SummaryRange};
 use crate::disk::chunk::{Chunk, Kind, SortKey};
 use crate::disk::memtable::excerpt::{CHUNK_ROWS, Excerpt, LineChunk, TenantChunks};
 use crate::disk::run::Run;
@@ -20,7 +20,7 @@ use headcount_model::{Decimal, Order, TenantName};
 /// About one chunk of lines.
 const BLOCKS_AHEAD: u64 = 2;
 
-/// How to read a stretch (the lines of one summary).
+/// How to read a range (the lines of one summary).
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Access {
     Skip,
@@ -29,8 +29,8 @@ pub(super) enum Access {
     Lines,
 }
 
-/// Chooses the access to a stretch, given the values of its summary's rows.
-pub(super) type Choose<'c> = &'c dyn Fn(Stretch, &[Decimal]) -> Access;
+/// Chooses the access to a range, given the values of its summary's rows.
+pub(super) type Choose<'c> = &'c dyn Fn(SummaryRange, &[Decimal]) -> Access;
 
 /// Takes the selected rows of a chunk of lines or summaries.
 pub(super) type Visit<'v> = &'v mut dyn FnMut(&Projection, Vec<Row>) -> Result<(), Stop>;
@@ -184,17 +184,17 @@ impl Pass<'_> {
     /// must be read instead.
     fn read_summaries(&mut self, summaries: &Projection) -> Result<Vec<Range<u64>>, Stop> {
         let (mut selected, mut unsummed, mut rows) = (Vec::new(), Vec::new(), 0..0);
-        for of_stretch in summaries.times_ms.chunk_by(u64::eq) {
-            rows = rows.end..rows.end + of_stretch.len();
-            let stretch = summaries.stretch(rows.start);
-            let whole = stretch.first_ms..stretch.last_ms.saturating_add(1);
+        for of_range in summaries.times_ms.chunk_by(u64::eq) {
+            rows = rows.end..rows.end + of_range.len();
+            let range = summaries.range(rows.start);
+            let whole = range.first_ms..range.last_ms.saturating_add(1);
             let times = intersection(&whole, &self.times);
             if times.is_empty() {
                 continue;
             }
             let valued = intersection(&rows, &(0..summaries.values.len()));
             let values = summaries.values.get(valued).unwrap_or_default();
-            let bucket = match (self.access)(stretch, values) {
+            let bucket = match (self.access)(range, values) {
                 Access::Skip => continue,
                 Access::Summary if times == whole => {
                     self.query.bucket_of_summary(summaries, rows.clone())
@@ -256,7 +256,7 @@ impl Pass<'_> {
             let Some(lines) = run.lines.seek(self.tenant, start)? else {
                 return Ok(());
             };
-            if run.lines.is_at_only_chunk() && lines.len() < STRETCH_LINES_MIN {
+            if run.lines.is_at_only_chunk() && lines.len() < RANGE_LINES_MIN {
                 return self.visit_rows(&lines, self.query.rows_within(&lines, period));
             }
         }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::StoreError;
 use crate::disk::chunk::codec::Columns;
-use crate::disk::chunk::summary::{Field, Grouping, Stretch};
+use crate::disk::chunk::summary::{Field, Grouping, SummaryRange};
 use crate::disk::chunk::{Chunk, ChunkRow, Kind, SortKey, amounts, meters_of, names_of};
 use crate::disk::meters::records::BLOCKS_AHEAD;
 use crate::disk::run::Run;
@@ -36,7 +36,7 @@ impl Contents {
 
 /// A stored summary, and the same computed from the lines so far.
 struct Comparison {
-    stretch: Stretch,
+    range: SummaryRange,
     grouping: Grouping,
     stored: Contents,
     computed: Contents,
@@ -50,16 +50,16 @@ impl Comparison {
         let mut rows = (first..summaries.len())
             .map(|at| summaries.row(at))
             .peekable();
-        let stretch = rows
+        let range = rows
             .peek()
-            .map(|row| Stretch::of(row.time_ms, row.revision))?;
+            .map(|row| SummaryRange::of(row.time_ms, row.revision))?;
         let mut grouping = Grouping {
-            detail: stretch.detail,
+            detail: range.detail,
             dropped: Vec::new(),
         };
         let mut stored = Contents::default();
-        for row in rows.take_while(|row| row.time_ms == stretch.last_ms) {
-            (Stretch::of(row.time_ms, row.revision) == stretch).then_some(())?;
+        for row in rows.take_while(|row| row.time_ms == range.last_ms) {
+            (SummaryRange::of(row.time_ms, row.revision) == range).then_some(())?;
             let dimensions = names_of(row.shape).zip(texts_in(row.texts));
             let dropped = dimensions.filter(|(_, text)| text.is_empty());
             grouping
@@ -69,9 +69,9 @@ impl Comparison {
             for (at, meter) in meters_of(row.shape).enumerate() {
                 let first = at * Kind::Summary.amounts_per_meter();
                 let field = |field: Field| amounts::nth(row.amounts, first + field as usize);
-                let max = stretch.is_positive.then(|| field(Field::Max));
+                let max = range.is_positive.then(|| field(Field::Max));
                 meters.push((row.count, field(Field::Value), max));
-                if stretch.has_digests {
+                if range.has_digests {
                     stored.add_digest(meter, field(Field::Digest).into());
                 }
             }
@@ -84,8 +84,8 @@ impl Comparison {
         }
         grouping.dropped.sort_unstable();
         grouping.dropped.dedup();
-        (stretch.first_ms == time_ms).then(|| Self {
-            stretch,
+        (range.first_ms == time_ms).then(|| Self {
+            range,
             grouping,
             stored,
             computed: Contents::default(),
@@ -97,7 +97,7 @@ impl Comparison {
     fn add(&mut self, line: &ChunkRow<'_>) -> bool {
         let group = self.grouping.group_of(line.shape, line.texts);
         let meters = meters_of(&group.0).count();
-        if self.stretch.has_digests {
+        if self.range.has_digests {
             let dimensions = names_of(line.shape).zip(texts_in(line.texts));
             self.hasher
                 .start(line.id, (line.revision, line.time_ms), dimensions);
@@ -111,10 +111,10 @@ impl Comparison {
         for ((count, sum, max), value) in totals.iter_mut().zip(amounts::all(line.amounts)) {
             *count = count.wrapping_add(line.count);
             *sum = *sum + if line.count < 0 { -value } else { value };
-            *max = self.stretch.is_positive.then_some(value).max(*max);
+            *max = self.range.is_positive.then_some(value).max(*max);
         }
         self.computed.groups.len() <= self.stored.groups.len()
-            && (line.count > 0 || !self.stretch.is_positive)
+            && (line.count > 0 || !self.range.is_positive)
     }
 }
 
@@ -150,7 +150,7 @@ fn is_tenant_right(
     next = lines.seek(tenant, SortKey::MIN)?;
     while let Some(chunk) = next {
         for line in chunk.rows() {
-            close(open.take_if(|open| open.stretch.last_ms < line.time_ms));
+            close(open.take_if(|open| open.range.last_ms < line.time_ms));
             if summary_rows > 0 && open.is_none() {
                 let found = summaries.seek(tenant, SortKey::first_at(line.time_ms))?;
                 open = found.and_then(|found| Comparison::at(&found, line.time_ms));
