@@ -13,7 +13,7 @@ const ALWAYS: &str = "tidy";
 const RUST: &str = "build unit corpus integration fmt clippy doc doc-tests";
 
 /// Patterns of paths, and their stages. A pattern is a prefix, or after `*` a suffix.
-const RULES: [(&str, &str); 33] = [
+const RULES: [(&str, &str); 34] = [
     ("*.rs *Cargo.toml *Cargo.lock .cargo/ rust-toolchain", RUST),
     ("clippy.toml rustfmt.toml", "fmt clippy"),
     ("*Cargo.toml *Cargo.lock deny.toml", "deny packages"),
@@ -83,7 +83,10 @@ const RULES: [(&str, &str); 33] = [
         "tests/it/ tests/fixtures/ tests/common/",
         "unit integration storage stress browser browser-rest",
     ),
-    ("tests/cluster/", "cluster-all cluster-long browser-rest"),
+    (
+        "tests/cluster/",
+        "risks cluster cluster-all cluster-long browser-rest",
+    ),
     ("tests/contract/", "contract"),
     (
         "tests/contract/ tests/fixtures/ tests/common/",
@@ -92,8 +95,12 @@ const RULES: [(&str, &str); 33] = [
     ("testing/simulator/", "simulator simulator-long"),
     ("testing/races/", "races"),
     ("testing/fuzz/", "corpus fuzz"),
-    ("testing/torture/", "torture"),
-    ("benchmarks/hot-paths/", "instructions"),
+    ("testing/torture/ xtask/src/torture.rs", "torture"),
+    (
+        "benchmarks/hot-paths/ xtask/src/instructions.rs",
+        "instructions",
+    ),
+    ("xtask/src/dist.rs", "packages"),
     ("benchmarks/usage/stalls", "integration"),
     ("xtask/ docs/performance/ docs/reports/", "unit"),
 ];

@@ -14,7 +14,7 @@ use crate::workspace::{Workspace, output};
 const HASH_DIGITS: usize = 16;
 
 /// The files of the working tree that are not docs.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub struct Code {
     /// Each path, with the hash of its content.
     files: Vec<(String, String)>,
@@ -42,18 +42,19 @@ impl Code {
         let files = paths.into_iter().zip(hashes.lines());
         let files = files.map(|(path, hash)| (path.to_owned(), hash.to_owned()));
         let files = Vec::from_iter(files);
-        let hash = hash(files.iter());
+        let hash = hash("", files.iter());
         Some(Self { files, hash })
     }
 
-    /// The hash of the files whose paths `covers` accepts.
-    pub fn hash_of(&self, covers: impl Fn(&str) -> bool) -> String {
-        hash(self.files.iter().filter(|(path, _)| covers(path)))
+    /// The hash of `text`, and of the files whose paths `covers` accepts.
+    pub fn hash_of(&self, text: &str, covers: impl Fn(&str) -> bool) -> String {
+        hash(text, self.files.iter().filter(|(path, _)| covers(path)))
     }
 }
 
-fn hash<'a>(files: impl Iterator<Item = &'a (String, String)>) -> String {
-    let list = String::from_iter(files.flat_map(|(path, hash)| [hash, " ", path, "\0"]));
+fn hash<'a>(text: &str, files: impl Iterator<Item = &'a (String, String)>) -> String {
+    let mut list = String::from_iter(files.flat_map(|(path, hash)| [hash, " ", path, "\0"]));
+    list.push_str(text);
     let hashed = process::run(Command::new("git").args(["hash-object", "--stdin"]), &list);
     hashed.stdout.chars().take(HASH_DIGITS).collect()
 }

@@ -41,13 +41,24 @@ pub enum Outcome {
     Failed,
 }
 
-/// The code that a subject ran on.
+/// The code that a subject ran on. A hash is empty if its files changed during a run that passed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Hashes {
     /// The hash of all code.
     pub code: String,
     /// The hash of the files whose change touches the subject.
     pub inputs: String,
+}
+
+impl Hashes {
+    /// The hashes that a pass can claim if it began with `self` and ended with `end`.
+    pub fn unchanged_until(self, end: &Self) -> Self {
+        let kept = |hash: String, end: &str| if hash == end { hash } else { String::new() };
+        Self {
+            code: kept(self.code, &end.code),
+            inputs: kept(self.inputs, &end.inputs),
+        }
+    }
 }
 
 /// One run, and one line of the history. Runs are ordered by their end.
@@ -64,8 +75,7 @@ pub struct Run {
     pub seconds: u64,
     pub cores: usize,
     pub commit: String,
-    /// `None` if the code changed during the run.
-    pub hashes: Option<Hashes>,
+    pub hashes: Hashes,
 }
 
 /// All known runs, oldest first.
@@ -94,7 +104,7 @@ impl History {
             Resume::Untouched => ran_on.inputs == hashes.inputs,
         };
         let runs = self.of(subject).into_iter();
-        Vec::from_iter(runs.filter(|run| run.hashes.as_ref().is_some_and(is_accepted)))
+        Vec::from_iter(runs.filter(|run| is_accepted(&run.hashes)))
     }
 
     /// The run that stands for a new one. With `needs_all_parts`, a partial run does not.
@@ -139,7 +149,7 @@ pub(super) mod tests {
             seconds: ended_ms,
             cores: 2,
             commit: format!("c{ended_ms}"),
-            hashes: Some(hashes),
+            hashes,
         }
     }
 

@@ -1,7 +1,7 @@
 //! The results of stages and mutants: recorded by every run, and used by `--resume` and
 //! `--minutes`. `cargo xtask checklist` publishes them.
 //!
-//! Invariant: a result stands for a new run only if the code was the same from its start to its
+//! Invariant: a pass stands for a new run only on code that was the same from its start to its
 //! end. Only `cargo xtask checklist` writes outside the build directory.
 
 mod code;
@@ -51,6 +51,11 @@ pub trait Entry {
 
     /// Whether a change to this file touches the entry.
     fn depends_on(&self, path: &str) -> bool;
+
+    /// The entry's own part of a file that defines many entries.
+    fn definition(&self) -> String {
+        String::new()
+    }
 
     /// The duration that `--minutes` assumes if none is recorded.
     fn timeout(&self) -> Duration;
@@ -117,6 +122,13 @@ impl<'a> Checklist<'a> {
         (self.deadline).is_none_or(|deadline| Instant::now() + duration <= deadline)
     }
 
+    /// How to go on with entries that did not fit.
+    pub fn advice(&self, postponed: &[impl Entry]) -> String {
+        let longest = postponed.iter().map(|entry| self.duration(entry)).max();
+        let minutes = longest.unwrap_or_default().as_secs() / 60 + 1;
+        format!("continue with --resume; the longest needs --minutes {minutes} or more")
+    }
+
     /// Notes the code, for [`Self::record`].
     pub fn start(&self) -> Start {
         let code = Code::read(self.workspace);
@@ -139,7 +151,16 @@ impl<'a> Checklist<'a> {
         outcome: Outcome,
         details: Vec<String>,
     ) -> Result<(), String> {
-        let unchanged = Code::read(self.workspace).filter(|now| Some(now) == start.code.as_ref());
+        let of = |code: Option<&Code>| code.map(|code| hashes(code, entry)).unwrap_or_default();
+        let (before, after) = (of(start.code.as_ref()), Code::read(self.workspace));
+        let hashes = match outcome {
+            // A failure must cancel an earlier pass, whatever was edited meanwhile.
+            Outcome::Failed => before.clone(),
+            _ => before.clone().unchanged_until(&of(after.as_ref())),
+        };
+        if hashes != before {
+            eprintln!("xtask: the code changed during this run, so --resume will repeat it");
+        }
         let ended = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         let run = Run {
             ended_ms: ended.as_millis().try_into().unwrap_or(u64::MAX),
@@ -149,7 +170,7 @@ impl<'a> Checklist<'a> {
             seconds: duration.as_secs() + 1,
             cores: thread::available_parallelism().map_or(1, usize::from),
             commit: start.commit.clone(),
-            hashes: unchanged.map(|code| hashes(&code, entry)),
+            hashes,
         };
         let path = self.workspace.target.join(LOCAL);
         append(&path, &run).map_err(|why| format!("can't write {}: {why}", path.display()))
@@ -159,7 +180,7 @@ impl<'a> Checklist<'a> {
 fn hashes(code: &Code, entry: &impl Entry) -> Hashes {
     Hashes {
         code: code.hash.clone(),
-        inputs: code.hash_of(|path| entry.depends_on(path)),
+        inputs: code.hash_of(&entry.definition(), |path| entry.depends_on(path)),
     }
 }
 

@@ -1,7 +1,7 @@
 //! The page of the release checklist.
 //!
 //! Invariant: it is pure, and has a row for each stage and mutant. A row shows a pass only if no
-//! file that touches its subject has changed since that run.
+//! code that touches its subject has changed since that run.
 
 use std::collections::BTreeSet;
 
@@ -53,7 +53,7 @@ impl<'a> Row<'a> {
         };
         let word = match (&self.subject, run.outcome) {
             (Subject::Stage(_), Outcome::Failed) => "**failed**",
-            (Subject::Stage(_), Outcome::Partial) => "passed, but could not run",
+            (Subject::Stage(_), Outcome::Partial) => "**could not run in full:**",
             (Subject::Stage(_), Outcome::Passed) => "passed",
             (Subject::Mutant(_), Outcome::Failed) => "**not found**",
             (Subject::Mutant(_), _) => "found by",
@@ -78,13 +78,13 @@ fn time(seconds: u64) -> String {
 
 /// The table of one kind of subject, below a sentence with its totals.
 fn table(rows: &[&Row], noun: &str, verb: &str) -> String {
-    let done = Vec::from_iter(rows.iter().filter(|row| !row.is_open()));
-    let runs = done.iter().filter_map(|row| row.current.last());
-    let time = time(runs.map(|run| run.seconds).sum());
+    let runs = rows.iter().filter_map(|row| row.current.last());
+    let passed = Vec::from_iter(runs.filter(|run| run.outcome == Outcome::Passed));
+    let time = time(passed.iter().map(|run| run.seconds).sum());
     format!(
         "{} of {} {noun}s {verb}, in {time}.\n\n\
          | {noun} | result | time | commit |\n|---|---|---|---|\n{}",
-        done.len(),
+        passed.len(),
         rows.len(),
         String::from_iter(rows.iter().map(|row| row.markdown())),
     )
@@ -101,11 +101,11 @@ pub fn markdown(rows: &[Row]) -> String {
         "# The checklist of release {version}\n\n\
          `cargo xtask checklist` writes this page from the \
          [recorded runs](../testing/README.md#long-runs). A row names the\n\
-         commit that it ran on; later commits have changed no file that touches the row. A time \
-         includes the builds that the\nrun needed, on {cores} cores. The \
-         [procedures](procedures.md), the [upgrade](upgrade.md) and the \
-         [benchmarks](RESULTS.md) have\ntheir own reports, as has the \
-         [long torture](../testing/README.md#torture).\n\n\
+         commit that it ran on. Later commits may have changed the docs, but no code that touches \
+         the row. A time includes the\nbuilds that the run needed, on {cores} cores. The \
+         [procedures](procedures.md), the [upgrade](upgrade.md), the\n\
+         [benchmarks](RESULTS.md) and the [long torture](../testing/README.md#torture) have their \
+         own reports.\n\n\
          ## Stages\n\n{}\n## Mutants\n\n{}",
         table(&stages, "stage", "passed"),
         table(&mutants, "mutant", "were found"),
@@ -143,12 +143,12 @@ mod tests {
         let rows = Vec::from_iter(subjects.map(|subject| Row::new(&history, subject, &now)));
         let page = markdown(&rows);
         for line in [
-            "3 of 6 stages passed, in 10 min.",
+            "2 of 6 stages passed, in 10 min.",
             "| `kept` | passed | 1 s | c1 |",
             "| `touched` | **changed since its last run** | | c2 |",
             "| `broken` | **failed** | 4 s | c4 |",
             "| `flaky` | passed (earlier failures on this code: 1) | 10 min | c600 |",
-            "| `part` | passed, but could not run a: no root | 7 s | c7 |",
+            "| `part` | **could not run in full:** a: no root | 7 s | c7 |",
             "| `new` | **not run** | | |",
             "1 of 1 mutants were found, in 8 s.",
             "| [m](../../testing/mutants/m.patch) | found by `a::b` | 8 s | c8 |",

@@ -60,10 +60,14 @@ impl Checkout {
 
     /// Records a pass of three minutes, during which `script` runs.
     fn pass(&self, stage: Stage, script: &str) {
+        self.record(stage, script, Outcome::Passed);
+    }
+
+    fn record(&self, stage: Stage, script: &str, outcome: Outcome) {
         let checklist = self.open(None, None);
         let (start, duration) = (checklist.start(), Duration::from_mins(3));
         self.sh(script);
-        let recorded = checklist.record(&start, &stage, duration, Outcome::Passed, Vec::new());
+        let recorded = checklist.record(&start, &stage, duration, outcome, Vec::new());
         recorded.expect("recorded");
     }
 
@@ -102,6 +106,17 @@ fn a_run_during_which_the_code_changed_counts_for_no_code() {
 }
 
 #[test]
+fn an_edit_elsewhere_during_a_run_keeps_its_pass_and_its_failure() {
+    let checkout = Checkout::new();
+    checkout.pass(STAGES[0], "echo 2 > b/x");
+    assert_eq!(checkout.left(Some(Resume::Same)), "ab");
+    assert_eq!(checkout.left(Some(Resume::Untouched)), "b");
+    checkout.record(STAGES[0], "echo 2 > a/x", Outcome::Failed);
+    checkout.sh("git checkout -q .");
+    assert_eq!(checkout.left(Some(Resume::Untouched)), "ab");
+}
+
+#[test]
 fn an_entry_fits_by_its_last_duration_or_else_by_its_timeout() {
     let checkout = Checkout::new();
     checkout.pass(STAGES[0], "");
@@ -114,6 +129,8 @@ fn an_entry_fits_by_its_last_duration_or_else_by_its_timeout() {
     assert_eq!(fitting(Some(100)), [true, false]);
     assert_eq!(fitting(Some(200)), [true, true]);
     assert_eq!(fitting(None), [true, true]);
+    let advice = checkout.open(None, Some(2)).advice(&STAGES);
+    assert!(advice.ends_with("--minutes 121 or more"), "{advice}");
 }
 
 #[test]

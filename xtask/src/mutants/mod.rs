@@ -7,7 +7,7 @@ mod patch;
 mod report;
 mod scratch;
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::Command;
@@ -43,7 +43,7 @@ pub struct Options {
 /// Runs the mutants, and records what became of each.
 ///
 /// # Errors
-/// A mutant survives, could not be decided or did not fit, or a killer fails without its mutant.
+/// A mutant survives, could not be decided, or did not fit.
 pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
     if options.only_check {
         let mut tidy = Command::new("cargo");
@@ -73,11 +73,13 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
     match (&*alive.join(", "), waiting.len()) {
         ("", 0) => Ok(()),
         ("", left) => Err(format!(
-            "no time was left for {left} mutants; continue with --resume"
+            "no time was left for {left} mutants; {}",
+            checklist.advice(&waiting)
         )),
         (alive, _) => Err(format!(
             "not found: {alive}; write a test that finds each, or remove those that change nothing \
-             that anybody can observe"
+             that anybody can observe. The logs are in {}",
+            bench.directory.display()
         )),
     }
 }
@@ -146,18 +148,19 @@ impl Bench {
         let judged = mutants.iter().map(|mutant| self.judge(mutant.clone()));
         let mut all = judged.collect::<Result<Vec<_>, _>>()?;
         self.scratch.renew()?;
-        let mut checked = BTreeSet::new();
+        let mut passes = BTreeMap::new();
         for judged in &mut all {
             let options = match judged.fate {
                 Fate::Killed(Finder::Test(_)) => Vec::new(),
                 Fate::Killed(Finder::Seed(seed)) => simulation(1, seed),
                 Fate::Survived | Fate::Undecided(_) => continue,
             };
-            if checked.insert((judged.mutant.killer.clone(), options.clone())) {
-                let begun = Instant::now();
-                self.check_killer(&judged.mutant, options)?;
-                judged.duration += begun.elapsed();
+            let (mutant, begun) = (&judged.mutant, Instant::now());
+            let checked = passes.entry((mutant.killer.clone(), options.clone()));
+            if !*checked.or_insert_with(|| self.passes_unchanged(mutant, options)) {
+                judged.fate = Fate::Undecided("its killer fails without it too".to_owned());
             }
+            judged.duration += begun.elapsed();
         }
         Ok(all)
     }
@@ -166,11 +169,13 @@ impl Bench {
     fn judge(&self, mutant: Mutant) -> Result<Judged, String> {
         let (name, begun) = (&mutant.name, Instant::now());
         self.scratch.renew()?;
-        self.scratch
-            .apply(&self.patches.join(format!("{name}.patch")))?;
-        let fate = match self.build(name, &mutant.killer) {
-            Err(_) => Fate::Undecided("it does not build".to_owned()),
-            Ok(()) => self.fate(name, &mutant.killer)?,
+        let patch = self.patches.join(format!("{name}.patch"));
+        let fate = if self.scratch.apply(&patch).is_err() {
+            Fate::Undecided("its patch does not apply".to_owned())
+        } else if self.build(name, &mutant.killer).is_err() {
+            Fate::Undecided("it does not build".to_owned())
+        } else {
+            self.fate(name, &mutant.killer)?
         };
         Ok(Judged {
             mutant,
@@ -196,15 +201,9 @@ impl Bench {
     }
 
     /// Runs a mutant's killer on the unchanged code.
-    fn check_killer(&self, mutant: &Mutant, options: Vec<String>) -> Result<(), String> {
-        let (name, killer) = ("without a mutant", &mutant.killer);
-        self.build(name, killer)
-            .and_then(|()| self.logged(name, self.cargo(killer).args(options)))
-            .map_err(|why| {
-                let (name, log) = (&mutant.name, self.log(name));
-                let log = log.display();
-                format!("the killer of {name} fails without it too: {why}; see {log}")
-            })
+    fn passes_unchanged(&self, mutant: &Mutant, options: Vec<String>) -> bool {
+        let (name, killer) = (format!("{}.unchanged", mutant.name), &mutant.killer);
+        self.logged(&name, self.cargo(killer).args(options)).is_ok()
     }
 
     fn build(&self, name: &str, killer: &Killer) -> Result<(), String> {

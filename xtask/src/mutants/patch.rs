@@ -45,9 +45,11 @@ impl Mutant {
                 _ => None,
             }),
         };
-        let crates = self.files.iter().filter_map(|file| {
-            let (directory, _) = file.split_once("src/")?;
-            Some(format!("{directory}src/"))
+        let crates = self.files.iter().map(|file| {
+            let directory = file
+                .split_once("/src/")
+                .map_or("src", |(of_crate, _)| of_crate);
+            format!("{directory}/")
         });
         let patch = format!("{DIRECTORY}/{}.patch", self.name);
         let mut prefixes = crates.chain(of_killer).chain([patch]);
@@ -161,7 +163,11 @@ mod tests {
         ] {
             let text = format!("A.\nBreaks: b.\nKiller: {killer}\n+++ b/crates/log/src/a/b.rs");
             let mutant = parse("a", &text).expect("valid");
-            for path in ["testing/mutants/a.patch", "crates/log/src/c.rs", of_killer] {
+            for path in [
+                "testing/mutants/a.patch",
+                "crates/log/tests/c.rs",
+                of_killer,
+            ] {
                 assert!(mutant.is_touched_by(path), "{killer}: {path}");
             }
             for path in ["testing/mutants/b.patch", "crates/rpc-client/src/a.rs"] {

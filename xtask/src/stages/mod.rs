@@ -281,6 +281,20 @@ mod tests {
     }
 
     #[test]
+    fn a_stage_is_defined_by_its_function_and_the_shared_parts_of_the_script() {
+        let how = &How::default();
+        for stage in STAGES {
+            let definition = Chosen { stage, how }.definition();
+            let functions = definition.lines().filter(|line| line.starts_with("stage_"));
+            assert_eq!(functions.count(), if stage.0 == "build" { 1 } else { 2 });
+            for part in [&function(stage.0), "RELEASE=", "slice() {", "sim() {"] {
+                assert!(definition.contains(part), "{}: {part}", stage.0);
+            }
+            assert_eq!(definition.contains("hadolint"), stage.0 == "deploy");
+        }
+    }
+
+    #[test]
     fn a_chosen_broker_overrides_the_default_of_a_command() {
         let workspace = Workspace::find().expect("built here");
         let script = r#". xtask/stages.sh; on "$0" sh -c 'echo "[$HEADCOUNT_TEST_BROKER_ROOT]"'"#;

@@ -46,6 +46,24 @@ impl Entry for Chosen<'_> {
         changed::stages_of(path).any(|name| name == self.stage.0)
     }
 
+    /// The script without the functions of the other stages. Many stages call that of `build`.
+    fn definition(&self) -> String {
+        let own = [self.stage.0, "build"].map(function);
+        let (mut definition, mut is_in_other_stage) = (String::new(), false);
+        for line in include_str!("../../stages.sh").lines() {
+            if let Some((name, _)) = line.split_once("() {") {
+                is_in_other_stage |= name.starts_with("stage_") && !own.iter().any(|it| it == name);
+            }
+            if is_in_other_stage {
+                let is_last = line == "}" || (line.starts_with("stage_") && line.ends_with('}'));
+                is_in_other_stage = !is_last;
+            } else if !line.is_empty() && !line.starts_with('#') {
+                definition.extend([line, "\n"]);
+            }
+        }
+        definition
+    }
+
     fn timeout(&self) -> Duration {
         if self.how.long { LONG_LIMIT } else { LIMIT }
     }
@@ -53,15 +71,15 @@ impl Entry for Chosen<'_> {
 
 /// What became of the stages of one command.
 #[derive(Default)]
-struct Summary {
+struct Summary<'a> {
     table: String,
     /// The tests and checks that could not run, each with its reason.
     skips: Vec<String>,
     failed: Vec<&'static str>,
-    postponed: Vec<&'static str>,
+    postponed: Vec<Chosen<'a>>,
 }
 
-impl Summary {
+impl<'a> Summary<'a> {
     fn add_line(&mut self, name: &str, duration: Duration, result: &str) {
         let seconds = duration.as_secs_f64();
         // Writing to a `String` can't fail.
@@ -79,12 +97,12 @@ impl Summary {
     }
 
     /// Postpones a stage that would not end within `--minutes`. Returns whether it may start.
-    fn admit(&mut self, checklist: &Checklist, chosen: &Chosen) -> bool {
+    fn admit(&mut self, checklist: &Checklist, chosen: &Chosen<'a>) -> bool {
         let duration = checklist.duration(chosen);
         let has_time = checklist.has_time_for(duration);
         if !has_time {
             self.add_line(chosen.stage.0, duration, "would not fit, so not started");
-            self.postponed.push(chosen.stage.0);
+            self.postponed.push(*chosen);
         }
         has_time
     }
@@ -97,11 +115,13 @@ impl Summary {
         }
     }
 
-    fn verdict(&self) -> Result<(), String> {
-        match (&*self.failed.join(","), &*self.postponed.join(",")) {
+    fn verdict(&self, checklist: &Checklist) -> Result<(), String> {
+        let postponed = Vec::from_iter(self.postponed.iter().map(|chosen| chosen.stage.0));
+        match (&*self.failed.join(","), &*postponed.join(",")) {
             ("", "") => Ok(()),
             ("", postponed) => Err(format!(
-                "no time was left for {postponed}; continue with --resume"
+                "no time was left for {postponed}; {}",
+                checklist.advice(&self.postponed)
             )),
             (failed, _) => Err(format!("stage {failed} failed; the details are above")),
         }
@@ -141,11 +161,11 @@ pub fn run(workspace: &Workspace, how: &How, stages: Vec<Stage>) -> Result<(), S
         if how.keep_going {
             return Ok(());
         }
-        summary.verdict()
+        summary.verdict(&checklist)
     };
     let ended = run_while_installing(&stages, || missing.install(workspace), run_one);
     summary.print();
-    ended.and_then(|()| summary.verdict())
+    ended.and_then(|()| summary.verdict(&checklist))
 }
 
 /// Runs `stages` in order. The first stage that needs a tool waits for `install`. A failure waits
