@@ -180,7 +180,7 @@ async fn every_parameter_of_a_builder_reaches_the_request() {
     );
 
     let list = ReadingsParams::default()
-        .from("F")
+        .start("F")
         .to("T")
         .tz("Z")
         .meter("m")

@@ -1,7 +1,7 @@
 //! The parameters of reads, as builders, and the query strings that they become.
 //!
-//! Invariant: the fields are private, so a new parameter breaks no program. Only these builders
-//! write a request's parameters: each `…Request` struct is converted into one before it is sent.
+//! Invariant: the fields are private, so a new parameter breaks no program. A read that takes a
+//! struct such as `MeterRequest` converts it into its builder, so both send the same request.
 
 use super::error::ClientError;
 use super::meters::{MeterPage, MeterRequest, PAGE_LIMIT_MAX, check_names, where_params};
@@ -252,8 +252,8 @@ impl From<&ReadingsRequest> for ReadingsParams {
 }
 
 impl ReadingsParams {
-    /// Sets the beginning: a date in the time zone, or any instant.
-    pub fn from(mut self, start: impl Into<String>) -> Self {
+    /// Sets the beginning, the API's `from`: a date in the time zone, or any instant.
+    pub fn start(mut self, start: impl Into<String>) -> Self {
         self.base.from = Some(start.into());
         self
     }
