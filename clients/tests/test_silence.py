@@ -209,7 +209,7 @@ def test_typescript_forgets_a_settlement_that_was_given_up(
         await operator.erase("a");
         await operator.reopen("a");
         const now = performance.now.bind(performance);
-        performance.now = () => now() + 10_000;
+        Object.defineProperty(performance, "now", {{ value: () => now() + 10_000 }});
         await assert.rejects(client.reserve("a", {{ n: 101 }}, options), {{ name: "LimitExceeded" }});
     """)
     assert stored(service, "a") == []
