@@ -86,11 +86,22 @@ class Scenario:
         expected = [True] * (5 if self.is_cluster else 1)
         wait_for("ready pods", lambda: [pod.is_ready for pod in list(self.kubelet.pods.values())] == expected)
 
+    def wait_for_exact_reads(self) -> None:
+        """A coordinator's pod is ready once it takes posts. Its startup read may succeed only at the next attempt."""
+
+        def are_ready() -> bool:
+            for pod in self.pods("headcount"):
+                urllib.request.urlopen(pod.url("metrics") + "/readyz", timeout=60).close()
+            return True
+
+        wait_for("the coordinators' startup reads", are_ready)
+
     def install(self) -> None:
         follow("Install")
         shell(f"kubectl apply -k {self.kind} --dry-run=server --warnings-as-errors")
         follow("A cluster" if self.is_cluster else "A single node")
         self.wait_until_ready()
+        self.wait_for_exact_reads()
         self.post_and_count()
         assert_refused(401, "", self.request, "/items/acme/count", None, None)
         container = {"name": "bad", "image": "headcount", "securityContext": {"privileged": True}}
@@ -181,6 +192,7 @@ class Scenario:
         if self.is_cluster:
             self.accept_loss()
         self.wait_until_ready()
+        self.wait_for_exact_reads()
         self.post_and_count()
         if self.is_cluster:
             self.wait_for_counters(state="complete", items=self.items)
