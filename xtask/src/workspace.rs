@@ -3,6 +3,7 @@
 //! Invariant: the tasks write only to paths that git ignores, and a command that exceeds its time
 //! ends with all that it started.
 
+use std::collections::BTreeSet;
 use std::env;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -12,6 +13,8 @@ use std::time::Duration;
 
 use headcount_testkit::{process, reaper};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+
+use crate::changed;
 
 /// Timeout of a build: everything, optimized, on two busy cores.
 pub const BUILD_LIMIT: Duration = Duration::from_secs(60 * 60);
@@ -76,13 +79,29 @@ impl Workspace {
         })
     }
 
-    /// The commit, and whether the code differs from it. The reports may differ: they are output.
-    pub fn commit(&self) -> String {
-        const COMMIT: &str = "git rev-parse --short HEAD | tr -d '\\n' && \
-                              test -z \"$(git status --porcelain -- . ':!docs/reports')\" || \
-                              printf ', changed'";
-        output(&mut self.shell(COMMIT)).unwrap_or_default()
+    /// The files that git does not ignore, whether it tracks them or not. A deleted file is listed
+    /// until the next commit. Returns `None` outside a git checkout, as in an unpacked archive.
+    pub fn files(&self) -> Option<BTreeSet<String>> {
+        const LIST: &str = "git ls-files -z --cached --others --exclude-standard 2>/dev/null";
+        let listed = output(&mut self.shell(LIST))?;
+        Some(listed.split_terminator('\0').map(str::to_owned).collect())
     }
+
+    /// The commit, and whether anything but the docs differs from it.
+    pub fn commit(&self) -> String {
+        let head = output(&mut self.shell("git rev-parse --short=8 HEAD")).unwrap_or_default();
+        let changed = changed::paths(self, Some("HEAD"));
+        if changed.is_ok_and(|paths| paths.iter().all(|path| is_doc(path))) {
+            head.trim().to_owned()
+        } else {
+            format!("{}, changed", head.trim())
+        }
+    }
+}
+
+/// The reports are docs too, so publishing a result keeps that result valid.
+pub fn is_doc(path: &str) -> bool {
+    path.starts_with("docs/") || path.ends_with(".md")
 }
 
 /// Returns what is set once this process is told to stop.
@@ -143,5 +162,23 @@ mod tests {
         assert_eq!(run("exit 0", 60), Ok(()));
         assert!(run("false; exit 0", 60).is_err_and(|why| why.contains("ended with")));
         assert!(run("exec sleep 60", 0).is_err_and(|why| why.contains("longer")));
+    }
+
+    #[test]
+    fn a_commit_is_marked_as_changed_by_code_and_not_by_docs() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (root, target) = (dir.path().into(), dir.path().join("target"));
+        let workspace = Workspace { root, target };
+        let after = |script| {
+            run(&mut workspace.shell(script), BUILD_LIMIT).expect("a script");
+            workspace.commit()
+        };
+        let commit = after(
+            "export GIT_CONFIG_GLOBAL=/dev/null
+            git init -q; git -c user.name=a -c user.email=a@a.example commit -qm a --allow-empty",
+        );
+        assert_eq!(commit.len(), 8, "{commit}");
+        assert_eq!(after("mkdir docs; touch docs/a.svg README.md"), commit);
+        assert_eq!(after("touch a.rs"), format!("{commit}, changed"));
     }
 }

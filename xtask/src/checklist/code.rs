@@ -7,8 +7,7 @@ use std::process::Command;
 
 use headcount_testkit::process;
 
-use crate::changed;
-use crate::workspace::{Workspace, output};
+use crate::workspace::{Workspace, is_doc, output};
 
 /// The hexadecimal digits that a hash keeps.
 const HASH_DIGITS: usize = 16;
@@ -22,26 +21,15 @@ pub struct Code {
     pub hash: String,
 }
 
-/// The reports are docs too, so publishing the results keeps them valid.
-fn is_doc(path: &str) -> bool {
-    path.starts_with("docs/") || path.ends_with(".md")
-}
-
 impl Code {
-    /// Reads the working tree. Returns `None` if git does not know it, as in an unpacked archive.
+    /// Reads the working tree. Returns `None` outside a git checkout.
     pub fn read(workspace: &Workspace) -> Option<Self> {
-        let list = "git ls-files -z --cached --others --exclude-standard 2>/dev/null";
-        let listed = output(&mut workspace.shell(list))?;
-        let mut paths = Vec::from_iter(listed.split_terminator('\0'));
-        // A deleted file stays in git's index until the next commit.
+        let mut paths = workspace.files()?;
         paths.retain(|path| !is_doc(path) && workspace.root.join(path).is_file());
-        paths.sort_unstable();
         let mut git = Command::new("git");
         git.args(["hash-object", "--no-filters", "--"]).args(&paths);
         let hashes = output(git.current_dir(&workspace.root))?;
-        let files = paths.into_iter().zip(hashes.lines());
-        let files = files.map(|(path, hash)| (path.to_owned(), hash.to_owned()));
-        let files = Vec::from_iter(files);
+        let files = Vec::from_iter(paths.into_iter().zip(hashes.lines().map(str::to_owned)));
         let hash = hash("", files.iter());
         Some(Self { files, hash })
     }
@@ -57,15 +45,4 @@ fn hash<'a>(text: &str, files: impl Iterator<Item = &'a (String, String)>) -> St
     list.push_str(text);
     let hashed = process::run(Command::new("git").args(["hash-object", "--stdin"]), &list);
     hashed.stdout.chars().take(HASH_DIGITS).collect()
-}
-
-/// The commit, and whether the code differs from it.
-pub fn commit(workspace: &Workspace) -> String {
-    let head = output(&mut workspace.shell("git rev-parse --short=8 HEAD")).unwrap_or_default();
-    let changed = changed::paths(workspace, Some("HEAD"));
-    if changed.is_ok_and(|paths| paths.iter().all(|path| is_doc(path))) {
-        head.trim().to_owned()
-    } else {
-        format!("{}, changed", head.trim())
-    }
 }

@@ -132,7 +132,7 @@ impl<'a> Checklist<'a> {
     /// Notes the code, for [`Self::record`].
     pub fn start(&self) -> Start {
         let code = Code::read(self.workspace);
-        let commit = code.as_ref().map(|_| code::commit(self.workspace));
+        let commit = code.as_ref().map(|_| self.workspace.commit());
         Start {
             code,
             commit: commit.unwrap_or_default(),

@@ -15,7 +15,7 @@ use crate::workspace::{Workspace, output};
 pub struct Scratch {
     /// Its root.
     pub tree: PathBuf,
-    original: PathBuf,
+    original: Workspace,
 }
 
 impl Scratch {
@@ -26,7 +26,7 @@ impl Scratch {
     pub fn new(workspace: &Workspace, directory: &Path) -> Result<Self, String> {
         let scratch = Self {
             tree: directory.join("tree"),
-            original: workspace.root.clone(),
+            original: workspace.clone(),
         };
         scratch.renew()?;
         Ok(scratch)
@@ -37,17 +37,9 @@ impl Scratch {
     /// # Errors
     /// Git can't list the files, or one can't be copied.
     pub fn renew(&self) -> Result<(), String> {
-        let mut list = Command::new("git");
-        list.args([
-            "ls-files",
-            "-z",
-            "--cached",
-            "--others",
-            "--exclude-standard",
-        ]);
-        let list = output(list.current_dir(&self.original));
-        let list = list.ok_or("git can't list the files of the checkout")?;
-        let names: BTreeSet<&Path> = list.split_terminator('\0').map(Path::new).collect();
+        let files = self.original.files();
+        let files = files.ok_or("git can't list the files of the checkout")?;
+        let names: BTreeSet<&Path> = files.iter().map(Path::new).collect();
         self.copy(&names)
             .and_then(|()| self.remove_others(&self.tree, &names))
             .map_err(|why| format!("can't copy the working tree: {why}"))
@@ -55,7 +47,7 @@ impl Scratch {
 
     fn copy(&self, names: &BTreeSet<&Path>) -> io::Result<()> {
         for name in names {
-            let (from, to) = (self.original.join(name), self.tree.join(name));
+            let (from, to) = (self.original.root.join(name), self.tree.join(name));
             let content = match fs::read(&from) {
                 // It is deleted, and still in git's index.
                 Err(error) if error.kind() == ErrorKind::NotFound => match fs::remove_file(&to) {
