@@ -390,6 +390,11 @@ pub fn prepare(workspace: &Workspace, names: &[&str], install: bool) -> Result<(
     Missing::find(workspace, names, install)?.install(workspace)
 }
 
+/// Whether tools may be installed: if `--install` was given, or in CI.
+pub fn may_install(is_requested: bool) -> bool {
+    is_requested || skipped::is_ci()
+}
+
 /// Tools that are missing and may be installed.
 pub struct Missing(Vec<Tool>);
 
@@ -406,7 +411,7 @@ impl Missing {
         }
         let script = script(&tools);
         let names = Vec::from_iter(tools.iter().map(|tool| tool.name)).join(", ");
-        if !install && !skipped::is_ci() {
+        if !may_install(install) {
             return Err(format!(
                 "missing: {names}\n\nWith `--install`, this is run:\n\n{script}"
             ));

@@ -55,13 +55,11 @@ pub struct How {
 
 impl How {
     /// The tools of a stage. Tests control either broker with the system's Erlang.
-    fn tools(&self, &(name, _, tools): &Stage) -> Vec<&'static str> {
+    fn tools(&self, stage @ (.., tools): &Stage) -> Vec<&'static str> {
         let mut tools: Vec<_> = tools.split_whitespace().collect();
         match self.broker.as_deref() {
             Some("system") => tools.retain(|tool| *tool != BROKER_4),
-            Some(_) if tools.contains(&SYSTEM_BROKER) && name != SYSTEM_BROKER_ONLY => {
-                tools.push(BROKER_4);
-            }
+            Some(_) if takes_any_broker(stage) => tools.push(BROKER_4),
             _ => {}
         }
         tools
@@ -213,6 +211,11 @@ fn run(workspace: &Workspace, how: &How, chooses: impl Fn(&Stage) -> bool) -> Re
 /// The stages of `--all`, for the checklist.
 pub fn all(how: &How) -> Vec<impl checklist::Entry> {
     STAGES.map(|stage| Chosen { stage, how }).to_vec()
+}
+
+/// Whether `--broker` changes the broker of a stage.
+fn takes_any_broker(&(name, _, tools): &Stage) -> bool {
+    tools.contains(SYSTEM_BROKER) && name != SYSTEM_BROKER_ONLY
 }
 
 /// The shell function of a stage.

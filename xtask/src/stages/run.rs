@@ -9,7 +9,7 @@ use std::{fs, process, thread};
 
 use headcount_testkit::{ports, skipped};
 
-use super::{How, SYSTEM_BROKER, SYSTEM_BROKER_ONLY, Stage, function};
+use super::{How, Stage, function, takes_any_broker};
 use crate::checklist::{Checklist, Entry, Outcome, Run, Subject};
 use crate::tools::{self, Missing};
 use crate::workspace::{Workspace, run as run_command};
@@ -34,9 +34,8 @@ pub struct Chosen<'a> {
 impl Entry for Chosen<'_> {
     /// A pass on one broker, or of the short tests, says nothing about the others.
     fn subject(&self) -> Subject {
-        let (name, _, tools) = self.stage;
-        let has_broker = tools.contains(SYSTEM_BROKER) && name != SYSTEM_BROKER_ONLY;
-        let broker = self.how.broker.as_ref().filter(|_| has_broker);
+        let name = self.stage.0;
+        let broker = (self.how.broker.as_ref()).filter(|_| takes_any_broker(&self.stage));
         let broker = broker.map(|version| format!(" --broker {version}"));
         let long = if self.how.long { " --long" } else { "" };
         Subject::Stage(format!("{name}{}{long}", broker.unwrap_or_default()))
@@ -195,13 +194,14 @@ fn run_stage(workspace: &Workspace, chosen: Chosen, has_slice: bool) -> (Outcome
     // Tests around a broker often wait for elections, timeouts and restarts.
     let threads = 1 + thread::available_parallelism().map_or(1, usize::from);
     let script = format!(". xtask/stages.sh; set -x; {}", function(name));
+    let may_install = tools::may_install(how.install);
     let mut shell = workspace.shell(&script);
     shell
         .env("PORT", ports::free_port().to_string())
         .env(skipped::LIST_VARIABLE, &list)
         .env("THREADS", threads.to_string())
         .env("BROKER", how.broker.as_deref().unwrap_or_default())
-        .env("INSTALL", if how.install { "1" } else { "" })
+        .env("INSTALL", if may_install { "1" } else { "" })
         .env("SLICE", if has_slice { "1" } else { "" });
     if how.long {
         shell.env("HEADCOUNT_TEST_LONG", "1");
