@@ -126,6 +126,8 @@ pub fn stop_signal() -> Result<Arc<AtomicBool>, String> {
 /// # Errors
 /// It fails, or takes longer than `limit`.
 pub fn run(command: &mut Command, limit: Duration) -> Result<(), String> {
+    // Before the removals below, which would bury the command in an error message.
+    let shown = format!("{command:?}");
     let of_package =
         |name: &str| name.starts_with("CARGO_MANIFEST_") || name.starts_with("CARGO_PKG_");
     for (name, _) in env::vars_os() {
@@ -136,11 +138,8 @@ pub fn run(command: &mut Command, limit: Duration) -> Result<(), String> {
     let mut child = reaper::spawn(command.stdin(Stdio::null()));
     match process::wait(&mut child, limit) {
         Some(status) if status.success() => Ok(()),
-        Some(status) => Err(format!("{command:?} ended with {status}")),
-        None => Err(format!(
-            "{command:?} took longer than {} s",
-            limit.as_secs()
-        )),
+        Some(status) => Err(format!("{shown} ended with {status}")),
+        None => Err(format!("{shown} took longer than {} s", limit.as_secs())),
     }
 }
 
@@ -160,7 +159,9 @@ mod tests {
         let workspace = Workspace::find().expect("built here");
         let run = |script, limit| run(&mut workspace.shell(script), Duration::from_secs(limit));
         assert_eq!(run("exit 0", 60), Ok(()));
-        assert!(run("false; exit 0", 60).is_err_and(|why| why.contains("ended with")));
+        let why = run("false; exit 0", 60).expect_err("a failure");
+        assert!(why.contains(r#""false; exit 0" ended with"#), "{why}");
+        assert!(!why.contains("CARGO_PKG_"), "{why}");
         assert!(run("exec sleep 60", 0).is_err_and(|why| why.contains("longer")));
     }
 
@@ -178,7 +179,10 @@ mod tests {
             git init -q; git -c user.name=a -c user.email=a@a.example commit -qm a --allow-empty",
         );
         assert_eq!(commit.len(), 8, "{commit}");
-        assert_eq!(after("mkdir docs; touch docs/a.svg README.md"), commit);
+        assert_eq!(
+            after("touch README.md; mkdir docs; cd docs; touch a.svg"),
+            commit
+        );
         assert_eq!(after("touch a.rs"), format!("{commit}, changed"));
     }
 }
