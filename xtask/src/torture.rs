@@ -46,7 +46,7 @@ pub struct Options {
 /// A tool is missing, a build fails, or a promise was broken.
 pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
     let mut needed = vec!["cc", "rabbitmq"];
-    if options.install {
+    if tools::may_install(options.install) {
         needed.push("faketime");
     }
     if options.broker == "4" {
