@@ -110,7 +110,8 @@ pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
     let needed = ["cc", "rabbitmq", "haproxy", "playwright"];
     tools::prepare(workspace, &needed, options.install)?;
     let release = releases::build_0_7(workspace)?;
-    let commit = workspace.commit();
+    // The procedures run the manual's commands, so an edit of the manual is a change.
+    let commit = workspace.commit_ignoring(|path| path.starts_with("docs/reports/"));
     let mut rows = String::new();
     let mut failed = Vec::new();
     for (section, what, test) in PROCEDURES {

@@ -89,9 +89,14 @@ impl Workspace {
 
     /// The commit, and whether anything but the docs differs from it.
     pub fn commit(&self) -> String {
+        self.commit_ignoring(is_doc)
+    }
+
+    /// The commit, and whether any file differs from it whose path `is_ignored` rejects.
+    pub fn commit_ignoring(&self, is_ignored: fn(&str) -> bool) -> String {
         let head = output(&mut self.shell("git rev-parse --short=8 HEAD")).unwrap_or_default();
         let changed = changed::paths(self, Some("HEAD"));
-        if changed.is_ok_and(|paths| paths.iter().all(|path| is_doc(path))) {
+        if changed.is_ok_and(|paths| paths.iter().all(|path| is_ignored(path))) {
             head.trim().to_owned()
         } else {
             format!("{}, changed", head.trim())
@@ -99,7 +104,8 @@ impl Workspace {
     }
 }
 
-/// The reports are docs too, so publishing a result keeps that result valid.
+/// Whether a file is Markdown or below `docs/`. The reports are docs too, so publishing a result
+/// keeps that result valid.
 pub fn is_doc(path: &str) -> bool {
     path.starts_with("docs/") || path.ends_with(".md")
 }
@@ -183,6 +189,8 @@ mod tests {
             after("touch README.md; mkdir docs; cd docs; touch a.svg"),
             commit
         );
-        assert_eq!(after("touch a.rs"), format!("{commit}, changed"));
+        let changed = format!("{commit}, changed");
+        assert_eq!(workspace.commit_ignoring(|it| it == "README.md"), changed);
+        assert_eq!(after("touch a.rs"), changed);
     }
 }
