@@ -5,9 +5,10 @@ import os
 import shutil
 import tempfile
 import textwrap
+from pathlib import Path
 
 import pytest
-from harness import NODE, PYTHON, ROOT, Driver, Proxy, Service, driver_command, run
+from harness import NODE, PYTHON, ROOT, Driver, Proxy, Service, driver_command, run, spool_variables
 
 pytest.register_assert_rewrite("chat_scenarios")
 
@@ -36,6 +37,15 @@ def app(tmp_path_factory, packages):
         shutil.copy(driver, app)
     os.environ["no_proxy"] = "127.0.0.1"
     return app
+
+
+@pytest.fixture(autouse=True)
+def home(monkeypatch):
+    """The directory of the test's default spools. It is short, because hosts put sockets into TMPDIR."""
+    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as directory:
+        for name, value in spool_variables(directory).items():
+            monkeypatch.setenv(name, value)
+        yield Path(directory)
 
 
 @pytest.fixture
@@ -74,12 +84,17 @@ def drivers():
 
 @pytest.fixture(params=["python", "asyncio", "typescript", "rust"])
 def client(request, drivers, app, proxy):
-    name = request.param
-    driver = drivers[name] = drivers.get(name) or Driver(*driver_command(name, app))
+    """A driver that tests share. A later proxy may get the same port, so none inherits items."""
+    name, home = request.param, app / "home"
+    home.mkdir(exist_ok=True)
+    env = {**os.environ, **spool_variables(home)}
+    driver = drivers[name] = drivers.get(name) or Driver(*driver_command(name, app), env=env)
     driver.open(proxy)
     yield driver
-    if driver.is_busy:
-        drivers.pop(name).kill()
+    if driver.is_busy or driver.has_kept:
+        with drivers.pop(name):
+            driver.kill()
+    shutil.rmtree(home)
 
 
 @pytest.fixture

@@ -1,9 +1,9 @@
 """A real service, a proxy that injects faults, and the drivers of the clients.
 
 A driver reads lines of JSON, `[method, argument, …]`, and answers each with a line: the result,
-`{"undelivered": [[id, retryable], …]}`, `{"kept": [id, …]}`, `{"spool": message}`, `{"inexact": answer}` or
-`{"status": status}`. An undelivered reading also has its values, and one that is refused at once is
-`{"invalid": message}`. `["why", method, argument, …]` answers with the message of a read that is refused.
+`{"undelivered": [[id, retryable], …]}`, `{"kept": [id, …]}`, `{"conflicts": [[id, code], …]}`, `{"spool": message}`,
+`{"inexact": answer}` or `{"status": status}`. An undelivered reading also has its values, and one that is refused at
+once is `{"invalid": message}`. `["why", method, argument, …]` answers with the message of a read that is refused.
 """
 
 import contextlib
@@ -151,6 +151,17 @@ class Handler(BaseHTTPRequestHandler):
     do_POST = do_DELETE = do_GET
 
 
+def spool_variables(directory):
+    """The environment that puts both default spools below a directory."""
+    return {"XDG_STATE_HOME": f"{directory}/state", "TMPDIR": str(directory)}
+
+
+def spooled(directory, pattern="*"):
+    """The ids in the default spools below a directory, as often as they occur."""
+    files = [it for it in Path(directory).glob(f"**/headcount*/*/{pattern}") if it.name != "spool.json"]
+    return sorted(json.loads(line[9:])["id"] for file in files for line in file.read_bytes().splitlines() if line)
+
+
 def driver_command(name, app):
     return {
         "python": [PYTHON, app / "driver.py", "Client"],
@@ -161,9 +172,9 @@ def driver_command(name, app):
 
 
 class Driver(subprocess.Popen):
-    def __init__(self, *command):
-        super().__init__(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
-        self.is_busy = False
+    def __init__(self, *command, env=None):
+        super().__init__(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=env)
+        self.is_busy = self.has_kept = False
 
     def open(self, *proxies, **options):
         """No timer fires unless a case asks for it, so a slow machine changes no batch."""
@@ -181,6 +192,7 @@ class Driver(subprocess.Popen):
         assert self.has_answered(WAIT_MAX_S), "the client hangs"
         result = json.loads(self.stdout.readline())
         self.is_busy = False
+        self.has_kept |= isinstance(result, dict) and "kept" in result
         return result
 
     def __call__(self, *call):
