@@ -200,11 +200,12 @@ fn a_batch_is_what_was_written() {
     }
 }
 
-/// The entries of a tenant.
+/// The entries of a tenant that have not expired.
 fn list(store: &DiskStore, name: &str) -> Vec<Entry> {
+    let horizon = store.reader().committed().horizon();
     let question = MeterQuestion::List(Box::new(ListOf {
         tenant: tenant(name),
-        times_ms: 0..u64::MAX,
+        times_ms: horizon.ms()..u64::MAX,
         meters: Default::default(),
         filter: Default::default(),
         order: Order::Asc,
@@ -283,6 +284,28 @@ fn a_snapshot_has_its_horizon_and_a_queued_batch_raises_it() {
     apply(&mut store, &batch).expect("applied");
     store.commit().expect("committed");
     assert_eq!(horizon(&store), 1_746_230_400_000_u64, "3 May");
+    assert_eq!(
+        recount(&store.reader()).expect("recounted").differences,
+        vec![]
+    );
+}
+
+#[test]
+fn a_batch_of_0_10_adds_and_corrects_the_readings_of_its_snapshot() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut store = ingested(dir.path(), "../e70b870a/snapshot.bin");
+    assert_eq!(count(&store.reader(), "asd"), 35);
+    assert_eq!(list(&store, "busy").len(), 1_440);
+
+    let released = bytes("../e70b870a/batch.bin");
+    let batch = decode(&released).expect("decoded");
+    assert!(encode(&batch) == released, "the bytes of a batch");
+    let (cost, mut ids) = cost_and_ids(&mut store, &batch);
+    assert_eq!(cost, "38.5");
+    ids.sort();
+    ids.dedup();
+    let numbers = (100..105).chain(110..=160).map(|id| id.to_string().into());
+    assert_eq!(ids, Vec::from_iter(numbers.chain(["open".into()])));
     assert_eq!(
         recount(&store.reader()).expect("recounted").differences,
         vec![]

@@ -1,9 +1,9 @@
-//! A cluster that release 0.7 left: a counter's data directory, and the contents of the broker.
+//! Clusters that earlier releases left: a counter's data directory, and the contents of the broker.
 //!
 //! Invariant: the cluster continues exactly, without an accepted loss. `tests/fixtures/README.md`
-//! lists what the fixture has.
+//! lists what the fixtures have.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use data_encoding::BASE64;
 use lapin::options::{BasicPublishOptions, ConfirmSelectOptions};
@@ -11,19 +11,21 @@ use lapin::{BasicProperties, Connection, ConnectionProperties};
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, Setup};
+use crate::node::ApiResponse;
 use crate::operations::status::status;
+use crate::wait;
 
-const FIXTURE: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/tests/fixtures/4553564f/cluster"
-);
-
-fn read(name: &str) -> String {
-    std::fs::read_to_string(Path::new(FIXTURE).join(name)).expect("a fixture")
+fn fixture(release: &str, name: &str) -> PathBuf {
+    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures");
+    fixtures.join(release).join("cluster").join(name)
 }
 
-async fn fill_broker(cluster: &Cluster) {
-    let definitions = read("definitions.json").replace("VHOST", cluster.vhost.name());
+fn read(release: &str, name: &str) -> String {
+    std::fs::read_to_string(fixture(release, name)).expect("a fixture")
+}
+
+async fn fill_broker(cluster: &Cluster, release: &str) {
+    let definitions = read(release, "definitions.json").replace("VHOST", cluster.vhost.name());
     let definitions = BASE64.encode(definitions.as_bytes());
     let import = format!(r#"ok = rabbit_definitions:import_raw(base64:decode("{definitions}"))"#);
     cluster.broker.node(0).eval(&import);
@@ -35,7 +37,7 @@ async fn fill_broker(cluster: &Cluster) {
         .confirm_select(ConfirmSelectOptions::default())
         .await
         .unwrap();
-    for line in read("messages.txt").lines() {
+    for line in read(release, "messages.txt").lines() {
         let (queue, body) = line.split_once(' ').unwrap();
         let body = BASE64.decode(body.as_bytes()).unwrap();
         let (options, properties) = (BasicPublishOptions::default(), BasicProperties::default());
@@ -44,16 +46,22 @@ async fn fill_broker(cluster: &Cluster) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_counter_of_0_7_resumes_with_its_queued_batches() {
+/// Starts this release on what `release` left.
+async fn resume(release: &str) -> Cluster {
     let mut cluster = Cluster::prepare(Setup::new().counters(&["c1"]).partitions(2, 1));
-    fill_broker(&cluster).await;
-    Cluster::copy_dir(&Path::new(FIXTURE).join("c1"), &cluster.data_dir("c1"));
+    fill_broker(&cluster, release).await;
+    Cluster::copy_dir(&fixture(release, "c1"), &cluster.data_dir("c1"));
     cluster.start_coordinators();
     cluster.start_counters();
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_counter_of_0_7_resumes_with_its_queued_batches() {
+    let mut cluster = resume("4553564f").await;
     let count = cluster.exact_count(0, "asd", "consistency=strong").await;
     assert_eq!(count, 25);
-    let after = read("token.txt");
+    let after = read("4553564f", "token.txt");
     let meter = format!(
         "/items/acme/meters/tokens?to=2025-06-01&after={}",
         after.trim()
@@ -70,4 +78,41 @@ async fn a_counter_of_0_7_resumes_with_its_queued_batches() {
     let earlier = cluster.get(0, &format!("{meter}&from=2025-05-02")).await;
     earlier.assert_problem(410, "expired");
     status(&mut cluster, &["readings expired before: 2025-05-03"], true);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_counter_of_0_10_resumes_with_its_queued_batches() {
+    let mut cluster = resume("e70b870a").await;
+    for (tenant, count) in [("asd", 40), ("left", 0)] {
+        let counted = cluster.exact_count(0, tenant, "consistency=strong").await;
+        assert_eq!(counted, count, "{tenant}");
+    }
+    let after = read("e70b870a", "token.txt");
+    let period = format!("from=2025-05-02&to=2025-06-01&after={}", after.trim());
+    for (tenant, meter, total) in [
+        ("acme", "cost", "38.25"),
+        ("acme", "tokens", "9500"),
+        ("busy", "tokens", "1033642"),
+        ("hooli", "credits", "-80"),
+    ] {
+        let path = format!("/items/{tenant}/meters/{meter}?{period}");
+        let answer = cluster.get(0, &path).await.json;
+        let found = json!([answer["total"], answer["exact"]]);
+        assert_eq!(found, json!([total, true]), "{answer}");
+    }
+    // The lock is the queue of the fixture, and the spend takes the whole carried balance.
+    let spend = json!({
+        "tenant": "hooli", "id": "job-4", "time": "2025-05-04T12:00:00Z",
+        "values": {"credits": 80}, "limits": [{"meter": "credits", "max": 0, "from": "2025-05-02"}],
+    });
+    let url = cluster.coordinator(0).process.url() + "/spend";
+    let spent = wait::until("a decision", async || {
+        let answer = ApiResponse::of(cluster.http.post(&url).json(&spend)).await;
+        (answer.status != 503)
+            .then_some(answer.json)
+            .ok_or(answer.text)
+    })
+    .await;
+    assert_eq!(spent["limits"][0]["total"], "0", "{spent}");
+    status(&mut cluster, &["readings expired before: 2025-05-02"], true);
 }

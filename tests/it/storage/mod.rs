@@ -18,4 +18,5 @@ pub(crate) mod repartition;
 pub(crate) mod taking_back;
 pub(crate) mod torn_backup;
 pub(crate) mod upgrade;
+pub(crate) mod upgrade_0_10;
 pub(crate) mod verify;

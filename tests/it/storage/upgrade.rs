@@ -15,7 +15,7 @@ use crate::api::meters::post;
 use crate::node::{ApiResponse, Node, items};
 use headcount_model::Decimal;
 
-const AUTO: [&str; 2] = ["--partitions", "auto"];
+pub(super) const AUTO: [&str; 2] = ["--partitions", "auto"];
 
 /// What a service has. Its tenant `asd` has the ids 110 to 114, which are of 1 May if any id is.
 #[derive(Debug, Clone, Copy)]
@@ -91,14 +91,14 @@ const SOURCES: [(&str, &str, Contents); 16] = [
 ];
 
 /// This release on a copy of a fixture.
-struct Upgraded {
-    node: Node,
-    dir: TempDir,
+pub(super) struct Upgraded {
+    pub node: Node,
+    pub dir: TempDir,
 }
 
 impl Upgraded {
     /// Opens the data directory `folder`, or restores a backup.
-    fn from(release: &str, source: &str) -> Self {
+    pub(super) fn from(release: &str, source: &str) -> Self {
         println!("{release}/{source}");
         let (dir, root) = (TempDir::new().expect("made"), env!("CARGO_MANIFEST_DIR"));
         let copy = format!("cp -r '{root}'/tests/fixtures/{release}/* .");
@@ -110,7 +110,7 @@ impl Upgraded {
         Self { node, dir }
     }
 
-    fn run(&self, command: &str) {
+    pub(super) fn run(&self, command: &str) {
         let command = format!("{command} --url {}", self.node.url());
         assert_output(self.dir.path(), &command, 0, "");
     }
@@ -118,11 +118,16 @@ impl Upgraded {
     /// Asserts the contents now, and after `kill -9`, and that a recount agrees.
     async fn has(&mut self, contents: Contents) {
         assert_has(&self.node, contents).await;
+        self.crash_and_verify();
+        assert_has(&self.node, contents).await;
+    }
+
+    /// Kills the service, recounts its data directory, and starts it again.
+    pub(super) fn crash_and_verify(&mut self) {
         self.node.kill();
         let verify = format!("verify --data-dir {}", self.node.data_dir().display());
         assert_output(self.dir.path(), &verify, 0, "all counts agree");
         self.node.kill_and_restart(&AUTO);
-        assert_has(&self.node, contents).await;
     }
 
     /// Voids five ids, and returns what is left.
@@ -143,7 +148,7 @@ impl Upgraded {
     }
 }
 
-fn restored(dir: &Path, backup: &str) -> Node {
+pub(super) fn restored(dir: &Path, backup: &str) -> Node {
     shell(dir, &format!("rm -rf of-{backup}"));
     let restore = format!("restore --from {backup} --data-dir of-{backup}");
     assert_output(dir, &restore, 0, "Restored");
@@ -469,10 +474,7 @@ async fn stored_horizons_and_stubs_still_reject_retries_and_accept_corrections()
         });
         post(&service.node, "/readings", json!(readings)).await;
         service.run("purge --readings");
-        service.node.kill();
-        let verify = format!("verify --data-dir {}", service.node.data_dir().display());
-        assert_output(service.dir.path(), &verify, 0, "all counts agree");
-        service.node.kill_and_restart(&AUTO);
+        service.crash_and_verify();
         assert_expired(&service.node, horizon, tokens + 3).await;
     }
 }
