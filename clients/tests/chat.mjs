@@ -1,6 +1,6 @@
 // A Node.js server that reserves tokens and relays a model's stream, for test_reserve_node.py.
 //
-// Invariant: all billing goes through `reserve` and `close`.
+// Invariant: all billing goes through `reserve`, and the server has no code for its shutdown.
 
 import { createServer } from "node:http";
 import { Client, LimitExceeded, monthly, SpendError } from "headcount";
@@ -44,6 +44,7 @@ async function handle(request, response) {
   };
   if (!settings.other_form) return client.reserve(...reservation, relay);
   const call = await client.reserve(...reservation);
+  call.set({ tokens: 0 });
   await relay(call).finally(call.settle);
 }
 
@@ -55,5 +56,3 @@ createServer((request, response) => {
     else response.writeHead(500).end();
   });
 }).listen({ fd });
-
-process.once("SIGTERM", () => client.close().then(() => process.exit()));

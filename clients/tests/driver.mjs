@@ -1,7 +1,8 @@
 // Calls the TypeScript client, as harness.py describes.
 
 import { createInterface } from "node:readline";
-import { Client, DeliveryError, InexactError, KeptError, RequestError, SpendError, SpoolError } from "headcount";
+import { Client, ConflictError, DeliveryError, InexactError, KeptError } from "headcount";
+import { RequestError, SpendError, SpoolError } from "headcount";
 
 let client;
 
@@ -78,6 +79,7 @@ async function run([method, ...args]) {
     return (await methods[method](...args)) ?? null;
   } catch (error) {
     if (error instanceof KeptError) return { kept: error.failures.map((f) => f.item.id).sort() };
+    if (error instanceof ConflictError) return { conflicts: error.conflicts.map((it) => [it.reading.id, it.code]) };
     if (error instanceof SpoolError) return { spool: error.message };
     if (error instanceof DeliveryError) return { undelivered: error.failures.map(undelivered) };
     if (error instanceof InexactError) return { inexact: error.answer };

@@ -30,18 +30,19 @@ let client, error, spends = 0, rules = [pass], postRule = pass;
 const onSpends = (...given) => ([rules, spends] = [given, 0]);
 async function faulty(target, init) {
   const rule = target.endsWith("/spend") ? rules[Math.min(spends++, rules.length - 1)] : postRule;
-  return rule(() => fetch(target, init));
+  return rule(() => fetch(target, init), init.body);
 }
 const start = (more) => (client = new Client(url, { maxAgeMs: 3.6e6, fetch: faulty, ...more }));
 const options = ({ max = 1e6, ...more } = {}) =>
   ({ dimensions: ANN, limits: [{ meter: "tokens", max }], deadlineMs: 3e5, ...more });
-const serve = (tenant, more, work = (call) => call.add({ tokens: 200 })) =>
+const use = (call, tokens = 200) => (call.add({ tokens, calls: 0 }), "result");
+const serve = (tenant, more, work = use) =>
   client.reserve(tenant, ESTIMATE, options(more), work).then(() => "served", (it) => (error = it).name);
 const listed = async (tenant) => (await (await fetch(`${url}/items/${tenant}/readings`)).json()).readings;
 const stored = async (tenant) => (await listed(tenant)).map((it) => [it.revision, it.values, it.dimensions]);
 const billed = (tenant) => ((postRule = pass), client.flush().then(() => stored(tenant)));
 const warnings = [];
-console.warn = (line) => warnings.push(line);
+console.warn = console.error = (line) => warnings.push(line);
 start();
 """
 
@@ -57,7 +58,7 @@ def test_typescript_bills_exactly_what_was_noted(script: Script) -> None:
         same(await stored("a"), [[0, { tokens: "4000", calls: "1" }, { ...ANN, headcount_reserved: "true" }]]);
         const big = "30000000000000000000.000000000001";
         for (let n = 0; n < 3; n++) call.add({ tokens: 1n, calls: null, usd: 0.1, tiny: 4e-13, back: "-1.5E1", big });
-        call.set({ tokens: 5000 });
+        call.set({ tokens: 5000, calls: 0 });
         call.add({ tokens: "0e999999999999", usd: "1e-999999999999" });
         const many = (length) => Object.fromEntries(Array.from({ length }, (_, n) => [`n${n}`, 1]));
         for (const bad of [{ usd: "many" }, { big }, many(11)]) {
@@ -72,7 +73,7 @@ def test_typescript_bills_exactly_what_was_noted(script: Script) -> None:
         same(await billed("a"), [[2, { ...sums, big: "90000000000000000000.000000000003" }, ANN]]);
         same(new Date((await listed("a"))[0].time), new Date(call.time));
 
-        same(await client.reserve("b", ESTIMATE, options({ dimensions: many(7) }), async () => "result"), "result");
+        same(await client.reserve("b", ESTIMATE, options({ dimensions: many(7) }), async (it) => use(it)), "result");
         onSpends(pass);
         for (const dimensions of [many(8), { headcount_reserved: false }]) {
           same(await serve("c", { dimensions }), "RangeError");
@@ -80,7 +81,7 @@ def test_typescript_bills_exactly_what_was_noted(script: Script) -> None:
         for (const bad of [{}, { tokens: 0 }, { tokens: 1e-13 }, { tokens: 5, calls: -1 }]) {
           await assert.rejects(client.reserve("c", bad, options()), RangeError);
         }
-        same([await serve("c", { failOpen: true }), await serve("c", { deadline: 1 })], ["RangeError", "TypeError"]);
+        same(await serve("c", { deadline: 1 }), "TypeError");
         same([spends, await billed("c")], [0, []]);
     """)
 
@@ -90,9 +91,8 @@ def test_typescript_settles_on_every_way_out(script: Script) -> None:
         const fail = (tokens) => async (call) => { call.add({ tokens }); throw new URIError(); };
         same([await serve("a", {}, fail(3)), await billed("a")], ["URIError", [settled(3)]]);
         same([await serve("b", {}, fail(null)), await billed("b"), warnings], ["URIError", [CANCELLED], []]);
-        same([await serve("c", {}, () => {}), await billed("c"), warnings.length], ["served", [CANCELLED], 1]);
-        await serve("d", {}, (call) => (call.set({ tokens: 0 }), call.settle()));
-        same([await billed("d"), warnings.length], [[CANCELLED], 1]);
+        await serve("d", {}, (call) => (use(call, 0), call.settle()));
+        same([await billed("d"), warnings], [[CANCELLED], []]);
 
         const controller = new AbortController(), { signal } = controller;
         onSpends((forward) => forward().finally(() => controller.abort()));
@@ -107,10 +107,28 @@ def test_typescript_settles_on_every_way_out(script: Script) -> None:
         assert.throws(() => call.add({ tokens: 1 }), HeadcountError);
 
         onSpends(pass);
-        (await start({ keepTrying: true }).reserve("end", ESTIMATE, options())).add({ tokens: 8 });
+        (await start().reserve("end", ESTIMATE, options())).add({ tokens: 8 });
     """)
     script('(await start({ spool }).reserve("exit", ESTIMATE, options())).add({ tokens: 9 }); process.exit();')
     script('start({ spool }); same([await stored("end"), await billed("exit")], [[settled(8)], [settled(9)]]);')
+
+
+def test_typescript_keeps_the_estimate_of_a_meter_without_a_note(script: Script) -> None:
+    script("""
+        const kept = (tokens) => [[2, { tokens, calls: "1" }, ANN]], partly = (call) => call.add({ tokens: 200 });
+        const limits = [{ meter: "calls", max: 2 }], outcomes = [];
+        for (let n = 0; n < 3; n++) outcomes.push(await serve("capped", { limits }, partly));
+        same(outcomes, ["HeadcountError", "HeadcountError", "LimitExceeded"]);
+        same([await serve("a", {}, partly), await billed("a")], ["HeadcountError", kept("200")]);
+        assert.match(error.message, /no note for "calls", .* 0 if it is unused/);
+        same([await serve("b", {}, () => {}), await billed("b"), warnings], ["HeadcountError", kept("4000"), []]);
+        assert.match(error.message, /"tokens", "calls"/);
+
+        const call = await client.reserve("c", ESTIMATE, options());
+        call.add({ tokens: 200, calls: null });
+        for (let n = 0; n < 2; n++) call.settle();
+        same([await billed("c"), warnings.map((line) => line.includes('"calls"'))], [kept("200"), [true]]);
+    """)
 
 
 def test_typescript_delivers_pending_settlements_before_it_refuses(script: Script) -> None:
@@ -145,13 +163,13 @@ def test_typescript_cancels_doubts_and_fails_open_only_in_an_outage(script: Scri
         same([await serve("c", { deadlineMs: undefined }), await billed("c")], ["SpendError", [CANCELLED]]);
         same([error.mayCount, error.cause.name, /5000 ms/.test(error.message)], [false, "DeadlineError", true]);
 
-        start({ keepTrying: true });
+        start();
         same([await serve("d", { failOpen, deadlineMs: 5000 }), await billed("d")], ["served", [settled(200)]]);
         onSpends(problem(429), problem(503, { "Retry-After": "10" }));
         same(await serve("e", { failOpen, deadlineMs: 9000 }), "SpendError");
 
         await client.close();
-        start({ keepTrying: true, retryForMs: 0 });
+        start({ retryForMs: 0 });
         onSpends(pass);
         same([await serve("f", { failOpen, limits: [daily("tokns", 1)] }), await billed("f")], ["SpendError", []]);
         await serve("g");
@@ -167,18 +185,18 @@ def test_typescript_cancels_doubts_and_fails_open_only_in_an_outage(script: Scri
 
 def test_typescript_settles_with_a_full_queue_or_spool(script: Script) -> None:
     script("""
-        const full = { queue: { keepTrying: true, block: false, maxPending: 2 }, spool: { spool, spoolMaxBytes: 1 } };
+        const full = { queue: { block: false, maxPending: 2 }, spool: { spool, spoolMaxBytes: 1 } };
         for (const [tenant, more] of Object.entries(full)) {
           const call = await start({ ...more, retryForMs: 0 }).reserve(tenant, ESTIMATE, options());
           postRule = problem(503);
           await assert.rejects(async () => { for (let id = 0; ; id++) await client.add("other", id); }, /full/);
-          call.add({ tokens: 200 });
+          use(call);
           call.settle();
           await assert.rejects(client.flush(), { name: "KeptError" });
           same(await billed(tenant), [settled(200)]);
         }
         await serve("firewall");
-        postRule = () => ((postRule = pass), new Response("a firewall", { status: 403 }));
+        postRule = (forward, body) => (body.includes("firewall") ? new Response("", { status: 403 }) : forward());
         await assert.rejects(client.flush(), { name: "DeliveryError" });
     """)
 
@@ -202,7 +220,7 @@ def test_typescript_balance_is_right_after_a_restore(script: Script, service: Se
 def test_typescript_fails_open_only_after_a_followed_410(script: Script, service: Service) -> None:
     service.http.post("/expire?before=2025-05-01T00:00:00Z").raise_for_status()
     script("""
-        start({ keepTrying: true, retryForMs: 9000 });
+        start({ retryForMs: 9000 });
         const outage = problem(503, { "Retry-After": "10" }), limits = [balance("tokens")], failOpen = true;
         onSpends(pass, outage);
         same([await serve("a", { limits, failOpen }), await billed("a")], ["served", [settled(200)]]);
@@ -217,7 +235,7 @@ def test_typescript_fails_open_only_after_a_followed_410(script: Script, service
 def test_typescript_neither_serves_nor_bills_an_erased_tenant(script: Script) -> None:
     script("""
         start({ spool });
-        same(await serve("a", {}, (call) => (call.add({ tokens: 200 }), client.erase("a"))), "served");
+        same(await serve("a", {}, (call) => (use(call), client.erase("a"))), "served");
         same([await serve("a", { failOpen: true }), await serve("b")], ["SpendError", "served"]);
         await assert.rejects(client.flush(), /1 item.*erased/);
         await client.reopen("a");

@@ -8,9 +8,11 @@ import { Deadline } from "./deadline.js";
 import { deliver, failuresOf } from "./delivery.js";
 import { DeliveryError, HeadcountError, InexactError, RequestError } from "./errors.js";
 import { joined, select, totalOf, type Page, type TotalAnswer } from "./meters.js";
+import { checkClientOptions, checkSpelling, checkTimeless, LIST_OPTIONS } from "./options.js";
 import { Queue } from "./queue.js";
 import { amountsOf, decimal, name as meterName } from "./readings.js";
 import { Reservations } from "./reservations.js";
+import { checkIsNoReading, forget } from "./returned.js";
 import { OF_LISTS, route } from "./routes.js";
 import type { Concern, Sender } from "./sender.js";
 import type { Written } from "./session.js";
@@ -56,6 +58,8 @@ const PURGE_TIMEOUT_MS = 3_600_000;
 const NAMES_BYTES_MAX = 3500;
 /** The greatest `limit`, and the default for readings: each page of a meter's groups costs the service a whole read. */
 const PAGE_SIZE_MAX = 10_000;
+
+const ADD_USAGE = "add() takes a tenant, an id and a time, and no object; pass values to addReading()";
 
 type Answer<T> = T & { exact: boolean };
 
@@ -122,6 +126,7 @@ export class Client {
 
   /** @param url The service, or the coordinators of one cluster. */
   constructor(url: string | URL | readonly (string | URL)[], options: ClientOptions = {}) {
+    checkClientOptions(options);
     this.#transport = new Transport([url].flat(), options);
     const { spool } = options;
     this.#sender =
@@ -129,17 +134,22 @@ export class Client {
     this.#reservations = new Reservations(this.#transport, this.#sender);
     // Another client of the spool may deliver our items, and then only it has their tokens.
     if (options.strong || spool !== undefined) this.#transport.session.fallBack();
+    this.#sender.inherit();
   }
 
   /**
    * Queues an item, or with `time` an event. With a spool, it is in a file when this call returns. Without one, await
-   * it: it waits while the queue is full.
+   * it: at a full queue it waits for up to `retryForMs`.
    *
    * @throws {SpoolError} if the spool cannot take it.
-   * @throws {DeliveryError} with this item, if it is far too long, or too many calls wait or failures are uncollected.
+   * @throws {DeliveryError} with this item, if it is far too long, the queue stays full, or too many failures wait.
    */
   async add(tenant: string, id: Id, time?: Date | string): Promise<void> {
-    const wait = this.#add({ tenant: text(tenant), id: text(id), time: time === undefined ? time : instant(time) });
+    // eslint-disable-next-line prefer-rest-params -- A further parameter would be part of the method's type.
+    if (typeof tenant === "object" || typeof arguments[3] === "object") throw new TypeError(ADD_USAGE);
+    const item = { tenant: text(tenant), id: text(id), time: time === undefined ? time : instant(time) };
+    if (typeof time === "string") checkIsNoReading(item);
+    const wait = this.#add(item);
     if (wait) await wait;
   }
 
@@ -150,7 +160,10 @@ export class Client {
    */
   async addReading(reading: NewReading): Promise<void> {
     const { tenant, id, time = new Date() } = reading;
-    const wait = this.#add({ tenant: text(tenant), id: text(id), time: instant(time), ...amountsOf(reading) });
+    const item = { tenant: text(tenant), id: text(id), time: instant(time), ...amountsOf(reading) };
+    forget(item);
+    this.#transport.conflicts.expect(item);
+    const wait = this.#add(item);
     if (wait) await wait;
   }
 
@@ -163,6 +176,7 @@ export class Client {
    */
   async spend({ limits, ...given }: NewSpend, options?: SpendOptions): Promise<SpendResult> {
     this.#checkOpen();
+    if (options) checkSpelling(options, ["deadlineMs"]);
     const { tenant, id, time = new Date() } = given;
     const reading = { tenant: text(tenant), id: text(id), time: instant(time), ...amountsOf(given) };
     return new Spend(this.#transport, reading, limits).send(new Deadline(options?.deadlineMs));
@@ -174,6 +188,7 @@ export class Client {
    * leaves the prompt unbilled.
    *
    * @returns what `work` returns.
+   * @throws {HeadcountError} if `work` returns without a note for a reserved meter, which then keeps its estimate.
    * @throws {LimitExceeded} if the estimate does not fit.
    * @throws {SpendError} if there is no decision. The client cancels the spend.
    * @throws {TypeError | RangeError} for an estimate that is not above 0, or a malformed option.
@@ -198,18 +213,25 @@ export class Client {
   }
 
   /**
-   * Waits until everything added so far is durable. With a spool, that includes what other clients have left.
+   * Waits until everything added so far is durable, and delivers what other clients have left in a spool.
    *
-   * @throws {DeliveryError} with the items that are not, or a `KeptError` if some stay for a retry.
+   * @throws {KeptError} if items stay for a retry.
+   * @throws {DeliveryError} with the items that the service has refused.
+   * @throws {ConflictError} with the readings that lost to another version, once no `DeliveryError` is due.
    */
   flush(): Promise<void> {
     return this.#sender.flush();
   }
 
-  /** Settles the open reservations with what they have noted, flushes, and refuses further calls. */
+  /**
+   * Settles the open reservations with what they have noted, flushes, and refuses further calls.
+   *
+   * @throws {KeptError} if items stay in a spool for the next client. It throws the other errors of `flush` too; a
+   * `ConflictError` beside a `DeliveryError` is that error's `cause`.
+   */
   close(): Promise<void> {
     this.#closed = true;
-    this.#reservations.settleAll();
+    this.#reservations.settle();
     return this.#sender.close();
   }
 
@@ -234,11 +256,11 @@ export class Client {
   /** Sends what is queued, then erases a tenant durably. Its items are invalid from then on. */
   async erase(tenant: string): Promise<void> {
     const target = this.#tenantTarget(tenant);
-    await this.#sender.drain();
+    await this.#sender.drainAll();
     const { erased, token } = await this.#change("DELETE", target, "erased");
     if (!erased || !token) throw new RequestError("the response is not from Headcount", { status: 200, foreign: true });
     this.#transport.settlements.discard(text(tenant));
-    if (this.#sender.keeps) await this.#sender.discard(text(tenant));
+    await this.#sender.discard(text(tenant));
   }
 
   /**
@@ -248,7 +270,7 @@ export class Client {
    */
   async reopen(tenant: string): Promise<boolean> {
     const target = this.#tenantTarget(tenant, "/reopen");
-    await this.#sender.drain();
+    await this.#sender.drainAll();
     const isClear = await this.#discardIfErased(text(tenant));
     const { reopened = false } = await this.#change("POST", target, "reopened", PURGE_TIMEOUT_MS);
     if (reopened) this.#transport.settlements.discard(text(tenant));
@@ -262,7 +284,7 @@ export class Client {
     options?: OptionsOrExtra<Extra, Erased>,
   ): Promise<number> {
     const { path, query } = route("/items/{tenant}/count", "/counts", { tenant: encodable(tenant) });
-    const call = begin(is(tenant), options);
+    const call = beginTimeless(is(tenant), options);
     const answer = await this.#read<TenantCount & { counts?: TenantCount[] }>(path, query, call);
     return exact(answer, (answer.counts?.[0] ?? answer).count);
   }
@@ -276,8 +298,8 @@ export class Client {
     if (names.length === 0) return [];
     this.#checkOpen();
     const asked = new Set(names);
-    const { concerns, deadline, flush } = begin((tenant) => asked.has(tenant), options);
-    if (flush) await this.#sender.flush(concerns, deadline);
+    const { concerns, deadline, flush } = beginTimeless((tenant) => asked.has(tenant), options);
+    if (flush) await this.#sender.flushForRead(concerns, deadline);
     const parts: Answer<{ counts: TenantCount[] }>[] = [];
     for (const query of countQueries(names)) parts.push(await this.#readFlushed("/counts", query, deadline));
     const counts = parts.flatMap((part) => part.counts);
@@ -292,7 +314,7 @@ export class Client {
   ): Promise<Lookup> {
     const names = { tenant: encodable(tenant), id: encodable(id) };
     const { path, query } = route("/items/{tenant}/ids/{id}", "/tenant/item", names);
-    const answer = await this.#read<Lookup>(path, query, begin(is(tenant), options));
+    const answer = await this.#read<Lookup>(path, query, beginTimeless(is(tenant), options));
     return exact(answer, answer);
   }
 
@@ -313,8 +335,9 @@ export class Client {
   }
 
   /** Iterates over the tenants in byte order, reading page by page. */
-  tenants({ prefix, pageSize, ...options }: Paging & ReadOptions = {}): AsyncGenerator<TenantCount, void> {
-    return this.#tenantRows("/tenants", toQuery({ prefix, limit: pageSize }), options, (row: TenantCount) => row);
+  async *tenants({ prefix, pageSize, ...options }: Paging & ReadOptions = {}): AsyncGenerator<TenantCount, void> {
+    checkTimeless(options, LIST_OPTIONS);
+    yield* this.#tenantRows("/tenants", toQuery({ prefix, limit: pageSize }), options, (row: TenantCount) => row);
   }
 
   /** Iterates over the usage of all tenants in one period, reading page by page. */
@@ -341,7 +364,7 @@ export class Client {
   ): Promise<ReadingLookup> {
     const names = { tenant: encodable(tenant), id: encodable(id) };
     const { path, query } = route("/items/{tenant}/readings/{id}", "/tenant/reading", names);
-    const answer = await this.#read<ReadingLookup>(path, query, begin(is(tenant), options));
+    const answer = await this.#read<ReadingLookup>(path, query, beginTimeless(is(tenant), options));
     return exact(answer, answer);
   }
 
@@ -365,7 +388,7 @@ export class Client {
 
   /** Returns the time before which readings have expired, in RFC 3339, or undefined if none have. */
   async horizon(options?: ReadOptions): Promise<string | undefined> {
-    const call = begin(() => false, options);
+    const call = beginTimeless(() => false, options);
     try {
       const answer = await this.#read<{ expired_before: string | null }>("/expire", new URLSearchParams(), call);
       return exact(answer, answer.expired_before ?? undefined);
@@ -382,7 +405,7 @@ export class Client {
     options?: OptionsOrExtra<Extra, Erased>,
   ): Promise<MeterNames[]> {
     const { path, query } = route("/items/{tenant}/meters", "/tenant/meters", { tenant: encodable(tenant) });
-    const call = begin(is(tenant), options);
+    const call = beginTimeless(is(tenant), options);
     const answer = await this.#read<{ meters: MeterNames[]; truncated?: boolean }>(path, query, call);
     return exact({ exact: answer.exact && !answer.truncated }, answer.meters);
   }
@@ -464,7 +487,7 @@ export class Client {
 
   async #read<T>(path: string, query: URLSearchParams, call: Call): Promise<Answer<T>> {
     this.#checkOpen();
-    if (call.flush) await this.#sender.flush(call.concerns, call.deadline);
+    if (call.flush) await this.#sender.flushForRead(call.concerns, call.deadline);
     return this.#readFlushed(path, query, call.deadline);
   }
 
@@ -510,7 +533,7 @@ export class Client {
 
   /** Returns whether no kept items can reach the name once it is reopened. Afterwards a sender might be faster. */
   async #discardIfErased(tenant: string): Promise<boolean> {
-    if (!this.#sender.keeps) return true;
+    if (!this.#sender.mayKeepItems()) return false;
     let answer: { counts?: TenantCount[] };
     try {
       answer = await this.#transport.request("GET", `/counts?${toQuery({ tenant }).toString()}`, "counts");
@@ -531,6 +554,12 @@ export class Client {
 
 function begin(concerns: Concern, options?: ReadOptions): Call {
   return { concerns, deadline: new Deadline(options?.deadlineMs), flush: options?.flush ?? true };
+}
+
+/** For the reads that pass no options on to the service, which refuses unknown ones. */
+function beginTimeless(concerns: Concern, options?: ReadOptions): Call {
+  checkTimeless(options);
+  return begin(concerns, options);
 }
 
 /** A ranking has no pages, and the service refuses `limit` with `top`. */
@@ -582,7 +611,9 @@ function text(name: Id): string {
 }
 
 function instant(time: Date | string): string {
-  return typeof time === "string" ? time : time.toISOString();
+  if (typeof time === "string") return time;
+  if (typeof (time as Partial<Date> | null)?.toISOString === "function") return time.toISOString();
+  throw new TypeError("a time must be a Date or a string; values and dimensions belong in the object of addReading()");
 }
 
 /** A query would replace a lone surrogate, and so ask for another name. */

@@ -2,11 +2,13 @@
 //
 // Invariant: an item that was not acknowledged is in the result, once.
 
+import { isServiceBehind } from "./clock.js";
+import type { Listed } from "./conflicts.js";
 import type { Deadline } from "./deadline.js";
 import { RequestError, type Failure } from "./errors.js";
 import { isReading } from "./readings.js";
 import type { Written } from "./session.js";
-import { isAstray, type Transport } from "./transport.js";
+import { isAstray, isClientError, type Transport } from "./transport.js";
 import type { Item } from "./types.js";
 
 /** For ASCII, the default limit of nginx. */
@@ -16,7 +18,7 @@ const REFUSALS_MAX = 32;
 
 interface Receipt extends Written {
   accepted?: number;
-  conflicting?: number;
+  conflicts?: Listed[];
   errors?: { index: number; detail: string; code?: string }[];
   warnings?: string[];
 }
@@ -36,12 +38,17 @@ interface Mode {
   sieve?: Sieve;
   /** That of a refused call, which waits for these items. */
   deadline?: Deadline;
+  /** Whether the items are another client's. */
+  isInherited?: boolean;
 }
 
 /** Finds the items for which a proxy refuses a post, as a firewall does with `<script>`. */
 export class Sieve {
   refusals = 0;
+  /** The items of refused batches that were not halved. Most of them may be harmless. */
+  readonly unsifted = new Set<Item>();
   #isOpen = false;
+  #hasRefused = false;
 
   constructor(private readonly transport: Transport) {}
 
@@ -54,7 +61,15 @@ export class Sieve {
 
   /** What to try in place of a refused batch. It is random, so that a retry gets other items through. */
   halves(batch: Item[]): Item[][] {
-    if (++this.refusals > REFUSALS_MAX || batch.length === 1) return [];
+    const isFirst = !this.#hasRefused;
+    this.#hasRefused = true;
+    const isExhausted = ++this.refusals > REFUSALS_MAX;
+    // The first refusal came before the service was known to be reachable, so it may have been a brief outage.
+    if (batch.length === 1) return isFirst ? [batch] : [];
+    if (isExhausted) {
+      for (const item of batch) this.unsifted.add(item);
+      return [];
+    }
     const mixed = batch.map((item) => ({ item, rank: Math.random() })).sort((a, b) => a.rank - b.rank);
     return [0, 1].map((half) => mixed.filter((_, index) => index % 2 === half).map(({ item }) => item));
   }
@@ -114,6 +129,12 @@ export function failuresOf({ refused, unsent, error }: Result): Failure[] {
   return error ? refused.concat(unsent.map((item) => ({ item, error }))) : refused;
 }
 
+/** Whether a refused item may be accepted once a key, a proxy or the service's clock is put right. */
+export function mayPassLater(failure: Failure): boolean {
+  const { status, foreign } = failure.error;
+  return status === 403 || status === 404 || foreign || isServiceBehind(failure);
+}
+
 function partition(items: Item[], test: (item: Item) => boolean): [Item[], Item[]] {
   return [items.filter(test), items.filter((item) => !test(item))];
 }
@@ -130,24 +151,28 @@ function quote(text: string): string {
 }
 
 /** Returns the invalid items. The others are durable. */
-async function post(transport: Transport, batch: Item[], { voidAt, once, deadline }: Mode): Promise<Failure[]> {
+async function post(transport: Transport, batch: Item[], mode: Mode): Promise<Failure[]> {
+  const { voidAt, once, deadline, isInherited = false } = mode;
   const body = batch.map(line).join("\n");
   if (body.length > BODY_CHARS_MAX) throw new RequestError("the body is too large", { status: 413 });
   const [first] = batch;
   const path = voidAt ?? (first?.time === undefined ? "/items" : isReading(first) ? "/readings" : "/events");
   const held = transport.session.held();
-  const extras = { body, held, once, deadline, isUrgent: deadline !== undefined, hasHalves: batch.length > 1 };
-  const receipt: Receipt = await transport.request("POST", `${path}?partial=true`, "accepted", extras);
-  transport.session.record(held, receipt);
-  const { accepted, conflicting, errors = [], warnings = [] } = receipt;
-  if (warnings.length > 0) transport.warnings.warn(`the service warns: ${warnings.join("; ")}`);
-  if (conflicting) {
-    transport.conflictWarnings.warn(
-      `the service warns: ${String(conflicting)} conflicting reading(s) repeated an id and revision with other ` +
-        "values or dimensions, and only one version counts; send a correction with a greater revision, and new " +
-        "usage with a new id",
-    );
+  const doubt = { requests: 0, rejections: 0 };
+  const extras = { body, held, once, deadline, doubt, isUrgent: deadline !== undefined, hasHalves: batch.length > 1 };
+  let receipt: Receipt;
+  try {
+    receipt = await transport.request("POST", `${path}?partial=true`, "accepted", extras);
+  } catch (error) {
+    // A proxy that refuses a post has not passed it on.
+    const isTurnedAway = error instanceof RequestError && error.foreign && isClientError(error.status);
+    if (doubt.requests > Number(isTurnedAway)) transport.conflicts.markSent(batch);
+    throw error;
   }
+  if (doubt.requests > 1) transport.conflicts.markSent(batch);
+  transport.session.record(held, receipt);
+  const { accepted, conflicts = [], errors = [], warnings = [] } = receipt;
+  if (warnings.length > 0) transport.warnings.warn(`the service warns: ${warnings.join("; ")}`);
   const invalid = [...new Map(errors.map((error) => [error.index, error]))].flatMap(([index, { detail, code }]) => {
     const item = batch[index];
     return item ? [{ item, error: new RequestError(detail, { status: 422, code }) }] : [];
@@ -157,5 +182,6 @@ async function post(transport: Transport, batch: Item[], { voidAt, once, deadlin
     throw new RequestError(message, { status: 200, foreign: true });
   }
   transport.settlements.acknowledge(batch);
+  transport.conflicts.record(batch, conflicts, isInherited);
   return invalid;
 }

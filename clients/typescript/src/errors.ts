@@ -3,6 +3,7 @@
 // Invariant: each is a `HeadcountError`, and none holds a key or a password.
 
 import { isReading } from "./readings.js";
+import { traced } from "./returned.js";
 import type { Item, LimitState, Reading } from "./types.js";
 
 export const EXPIRED = "urn:headcount:problem:expired";
@@ -90,7 +91,7 @@ export class LimitExceeded extends HeadcountError {
 export interface Failure {
   readonly item: Item;
   readonly error: RequestError;
-  /** The reading, if it is one. Pass that to `addReading`: `add` would make it an event. */
+  /** The reading, if it is one. Pass that to `addReading`; `add` refuses it. */
   readonly reading?: Reading;
 }
 
@@ -102,17 +103,55 @@ export class DeliveryError extends HeadcountError {
   constructor(failures: readonly Failure[], message?: string) {
     const cause = failures[0]?.error;
     super(message ?? `${String(failures.length)} item(s) not delivered: ${cause?.message ?? ""}`, { cause });
-    this.failures = failures.map((it) => (isReading(it.item) ? { ...it, reading: it.item } : it));
+    this.failures = failures.map((it) =>
+      isReading(it.item) && !it.reading ? { ...it, item: traced(it.item), reading: it.item } : it,
+    );
   }
 }
 
 /**
- * Items are not delivered yet, but the client keeps them and goes on trying. Do not add them again.
+ * Items are not delivered yet, but kept. The client goes on trying; after `close`, the next client does.
  *
  * `failures` has the items that were given up meanwhile, if any, and then some of the kept ones.
  */
 export class KeptError extends DeliveryError {
   override name = "KeptError";
+}
+
+/** A reading that lost to another version of its id, or replaced one that it was not meant to replace. */
+export interface Conflict {
+  readonly reading: Reading;
+  /**
+   * - `conflicting`: the id has other values or dimensions under the same revision, and only one version counts.
+   * - `outranked`: the id has a greater revision.
+   * - `voided`: the id is voided.
+   */
+  readonly code: "conflicting" | "outranked" | "voided";
+}
+
+const CONFLICT_ADVICE: Record<Conflict["code"], string> = {
+  conflicting:
+    "has other values or dimensions than an earlier one, and only one of them counts; " +
+    "send a correction with a greater revision, and new usage with a new id",
+  outranked: "is outranked; send a correction with a greater revision, and new usage with a new id",
+  voided: "is voided, so no revision counts; send new usage with a new id",
+};
+
+/** Readings were delivered, but do not count as they were sent. Adding them again changes nothing. */
+export class ConflictError extends HeadcountError {
+  override name = "ConflictError";
+
+  /** @param conflicts The first 1,000. */
+  constructor(
+    readonly conflicts: readonly Conflict[],
+    count = conflicts.length,
+  ) {
+    const examples = conflicts.slice(0, 1).map(({ reading: { tenant, id, revision }, code }) => {
+      const names = `tenant ${JSON.stringify(tenant)}, id ${JSON.stringify(id)} and revision ${revision}`;
+      return `: the reading with ${names} ${CONFLICT_ADVICE[code]}`;
+    });
+    super(`${String(count)} reading(s) in conflict${examples.join("")}`);
+  }
 }
 
 /** A spool is full, cannot be written, or has other URLs or another version. An `add` that throws it has failed. */

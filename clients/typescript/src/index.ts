@@ -1,5 +1,6 @@
 export { Client } from "./client.js";
 export {
+  ConflictError,
   DeadlineError,
   DeliveryError,
   ExpiredError,
@@ -11,6 +12,6 @@ export {
   SpendError,
   SpoolError,
 } from "./errors.js";
-export type { Failure } from "./errors.js";
+export type { Conflict, Failure } from "./errors.js";
 export { balance, daily, monthly } from "./limits.js";
 export * from "./types.js";

@@ -2,6 +2,15 @@
 //
 // Invariant: no exported type names them, so users need no types of Node.js either.
 
+declare module "crypto" {
+  interface Hash {
+    update(data: string, encoding: "base64" | "utf8"): Hash;
+    digest(encoding: "hex"): string;
+  }
+  const crypto: { createHash(algorithm: "sha256"): Hash };
+  export default crypto;
+}
+
 declare module "dns" {
   interface Found {
     address: string;
@@ -26,7 +35,8 @@ declare module "fs" {
   function fsync(fd: number, done: (error: Error | null) => void): void;
   function fsyncSync(fd: number): void;
   function linkSync(from: string, to: string): void;
-  function mkdirSync(path: string, options: { recursive: true; mode: number }): void;
+  function lstatSync(path: string): Stats<number> & { uid: number; isDirectory(): boolean };
+  function mkdirSync(path: string, mode: number): void;
   function openSync(path: string, flags: string, mode?: number): number;
   function readFileSync(file: string | number, encoding: "latin1" | "utf8"): string;
   function readdirSync(path: string): string[];
@@ -48,15 +58,47 @@ declare module "net" {
 }
 
 declare module "path" {
+  function dirname(path: string): string;
   function resolve(path: string): string;
+}
+
+declare module "timers" {
+  const timers: {
+    setImmediate(callback: () => void): void;
+    setInterval(callback: () => void, ms: number): NodeTimer;
+    setTimeout(callback: () => void, ms: number): NodeTimer;
+  };
+  export default timers;
+}
+
+declare module "worker_threads" {
+  const threads: { isMainThread: boolean };
+  export default threads;
+}
+
+interface NodeTimer {
+  refresh(): NodeTimer;
+  unref(): NodeTimer;
+}
+
+type NodeListener = (first: unknown, second: unknown) => void;
+
+interface NodeProcess {
+  readonly env: Record<string, string | undefined>;
+  readonly pid: number;
+  readonly platform: string;
+  readonly versions: { node?: string; undici?: string };
+  /** Whether the event `exit` has begun. */
+  readonly _exiting?: boolean;
+  geteuid?(): number;
+  kill: (pid: number, signal?: string | number) => true;
+  listeners(event: string): NodeListener[];
+  off(event: string, listener: NodeListener): void;
+  on(event: string, listener: NodeListener): void;
+  prependListener(event: string, listener: NodeListener): void;
+  removeAllListeners(event: string): void;
 }
 
 /** Other runtimes lack it, or a part of it. */
 // eslint-disable-next-line no-var -- Only `var` declares a property of `globalThis`.
-declare var process:
-  | {
-      platform?: string;
-      versions?: { node?: string; undici?: string };
-      on?(event: "beforeExit" | "exit", listener: () => void): void;
-    }
-  | undefined;
+declare var process: Partial<NodeProcess> | undefined;

@@ -4,10 +4,11 @@
 
 import { Deadline } from "./deadline.js";
 import { deliver, failuresOf } from "./delivery.js";
+import { ending, untilKilled, type Work } from "./ending.js";
 import { DeadlineError, HeadcountError, LimitExceeded, RequestError, SpendError } from "./errors.js";
 import { log, Throttle } from "./log.js";
 import { amountsOf, checkFields, DIMENSIONS_MAX } from "./readings.js";
-import { Sender } from "./sender.js";
+import type { Sender } from "./sender.js";
 import { couldFit, type Settlement } from "./settlements.js";
 import { Spend } from "./spends.js";
 import { Tally } from "./tally.js";
@@ -33,13 +34,15 @@ interface Entry {
   readonly tally: Tally;
   /** While the spend is `sending`, further attempts may leave. */
   phase: "idle" | "sending" | "serving";
+  /** Set if it has ended with a meter that was not noted. */
+  unnoted?: HeadcountError;
 }
 
 /** The reservations of one client. */
-export class Reservations {
+export class Reservations implements Work {
   readonly #open = new Set<Entry>();
   readonly #outageLog = new Throttle();
-  #removeExitHook: (() => void) | undefined;
+  readonly #ending = ending();
 
   constructor(
     private readonly transport: Transport,
@@ -57,16 +60,22 @@ export class Reservations {
     const { deadlineMs = DEADLINE_DEFAULT_MS, failOpen = false, signal } = options;
     const deadline = new Deadline(deadlineMs);
     signal?.throwIfAborted();
-    if (this.#open.size === 0) this.#removeExitHook = Sender.atExit(this.settleAll.bind(this));
+    // The call could no longer be billed.
+    if (this.#ending.isClosing) await untilKilled();
+    this.#ending.hold(this);
     this.#open.add(entry);
     try {
       await abortable(this.#admit(entry, deadline, failOpen), signal);
-      if (!this.#open.has(entry)) throw new HeadcountError("the client is closed");
+      if (!this.#open.has(entry)) {
+        if (this.#ending.isDying) await untilKilled();
+        throw new HeadcountError("the client is closed");
+      }
       entry.phase = "serving";
       const call = this.#handle(entry);
       if (!work) return call;
       const result = await work(call);
-      call.settle();
+      this.#finish(entry);
+      if (entry.unnoted) throw entry.unnoted;
       return result;
     } catch (error) {
       this.#settle(entry);
@@ -74,16 +83,14 @@ export class Reservations {
     }
   }
 
-  settleAll(): void {
+  /** Ends all open reservations as an exception would. */
+  settle(): void {
     for (const entry of this.#open) this.#settle(entry);
   }
 
   #prepare(tenant: string, values: Values, options: ReserveOptions): Entry {
     if (typeof options !== "object") throw new TypeError("reserve needs { limits } as its third argument");
     checkFields("a reservation", options, OPTIONS);
-    if (options.failOpen && !this.sender.keeps) {
-      throw new RangeError("failOpen needs a client with spool or keepTrying, or an outage would lose the usage");
-    }
     const item = { tenant, id: randomId(), time: new Date().toISOString() };
     const reading = { ...item, ...amountsOf({ ...item, values, dimensions: options.dimensions }) };
     if (MARK in reading.dimensions) throw new RangeError(`reserve sets the dimension ${MARK} itself; omit it`);
@@ -155,24 +162,36 @@ export class Reservations {
   #handle(entry: Entry): Reservation {
     const { id, time } = entry.reading;
     const note = (mode: "add" | "set") => (values: Values) => {
-      if (!this.#open.has(entry)) {
+      if (this.#open.has(entry)) entry.tally.note(mode, values);
+      else if (!this.#ending.isDying) {
         throw new HeadcountError("the reservation is settled; note amounts before it ends or the client closes");
       }
-      entry.tally.note(mode, values);
     };
+    // This runs in `finally`, where it cannot tell whether the call was served, and an error would hide the program's.
     const settle = () => {
-      if (this.#open.has(entry) && !entry.tally.hasNotes) {
-        log("warn", `the reservation ${id} ends with nothing noted, and bills 0; note usage with add() or set()`);
-      }
-      this.#settle(entry);
+      if (!this.#open.has(entry)) return;
+      this.#finish(entry);
+      if (entry.unnoted) log("error", entry.unnoted.message);
     };
     return { id, time, add: note("add"), set: note("set"), settle };
+  }
+
+  /** Settles a call that may have been served, so that a forgotten meter neither bills 0 nor evades its limit. */
+  #finish(entry: Entry): void {
+    if (!this.#open.has(entry)) return;
+    const meters = entry.tally.keepEstimates().map((meter) => JSON.stringify(meter));
+    this.#settle(entry);
+    if (meters.length === 0) return;
+    entry.unnoted = new HeadcountError(
+      `the reservation ${entry.reading.id} has no note for ${meters.join(", ")}, and bills the estimate there; ` +
+        "note each reserved meter with add() or set(), as 0 if it is unused",
+    );
   }
 
   #settle(entry: Entry): void {
     const { reading, marked, spend, tally, phase } = entry;
     if (!this.#open.delete(entry)) return;
-    if (this.#open.size === 0) this.#removeExitHook?.();
+    if (this.#open.size === 0) this.#ending.release(this);
     if (phase === "idle" && spend.doubt.requests === 0) return;
     const { values } = tally;
     // With dimensions, a cancelled call would bill an active user.

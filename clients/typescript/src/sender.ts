@@ -1,18 +1,19 @@
-// Delivers in rounds, and settles the calls that wait for them. Subclasses hold the items.
+// What `add`, `flush` and `close` do with a client's items. Subclasses hold and post them.
 //
-// Invariant: one round runs at a time, and waiting for a retry keeps the process alive only if a call waits too.
-// In a Cloudflare Worker, a round that has ended with its request is replaced.
+// Invariant: an item that was not acknowledged is held, is in a spool, or is thrown or logged with its cause.
 
 import { Deadline, TIMER_MAX_MS } from "./deadline.js";
-import { DeliveryError, KeptError, RequestError, type Failure, type HeadcountError } from "./errors.js";
+import { DefaultSpool } from "./default-spool.js";
+import { mayPassLater } from "./delivery.js";
+import { untilKilled } from "./ending.js";
+import { DeliveryError, KeptError, RequestError, SpoolError, type Failure } from "./errors.js";
+import { Leftovers } from "./leftovers.js";
 import { log, Throttle } from "./log.js";
+import { KEPT_LISTED_MAX, Rounds, type Outcome } from "./rounds.js";
 import type { Settlement } from "./settlements.js";
-import { backoffMs, type Transport } from "./transport.js";
+import type { Transport } from "./transport.js";
 import type { ClientOptions, Item } from "./types.js";
-import { Heartbeat, IS_WORKER, relay, startTimer } from "./workers.js";
 
-/** The most kept items that an error lists. */
-export const KEPT_LISTED_MAX = 1000;
 /** Settlements cannot wait for space, so this many may stay in memory beyond a full queue or spool. */
 export const OVERFLOW_SETTLEMENTS_MAX = 100_000;
 /** A loop of `await add()` would otherwise keep the event loop from sending. */
@@ -21,234 +22,230 @@ const ADDS_PER_TURN_MAX = 2500;
 /** Whether a read depends on the items of a tenant. */
 export type Concern = (tenant: string) => boolean;
 
-/** What a round has left. */
-export interface Outcome {
-  /** What ended the round early. */
-  readonly error?: HeadcountError;
-  /** Some of the items that are kept, and a sentence on where and why. */
-  readonly kept?: readonly Failure[];
-  readonly note?: string;
-  /** The tenants whose items were refused and are kept. */
-  readonly refused?: readonly string[];
-  /** When the next round is due, if nothing is added. */
-  readonly due?: number;
-}
+const EVERYTHING: Concern = () => true;
 
-interface Drain {
-  /** The first round that has all of its items. */
-  readonly round: number;
-  readonly retryUntil: number;
-  readonly resolve: (outcome: Outcome) => void;
-}
-
-export abstract class Sender {
-  /** The senders that have work. All share one pair of listeners. */
-  static #busy: Set<Sender> | undefined;
-  static readonly #exitHooks = new Set<() => void>();
-
-  /** Whether items outlast `retryForMs`. */
-  abstract readonly keeps: boolean;
+export abstract class Sender extends Rounds {
   readonly batchSize: number;
-  protected readonly transport: Transport;
   protected readonly maxPending: number;
   protected readonly failures: Failure[] = [];
+  protected readonly leftovers: Leftovers;
   protected isClosed = false;
-  /** Whether the event loop has run empty since the last `add`. */
-  protected isExiting = false;
   readonly #maxAgeMs: number;
-  readonly #keptLog = new Throttle();
-  /** The next round begins when it is due, but not before the pause after an error is over. */
-  #due = Infinity;
-  #pausedUntil = 0;
-  #errorsInARow = 0;
-  #cancelTimer: (() => void) | undefined;
-  #running: Heartbeat | undefined;
-  #roundsBegun = 0;
-  #drains: Drain[] = [];
+  readonly #defaultSpool: DefaultSpool;
+  readonly #backUpLog = new Throttle();
+  /** The failures that may pass later, until a caller has collected them. */
+  #refused: Failure[] = [];
   #flushes = 0;
   #lastReport: DeliveryError | undefined;
+  /** What `close` has moved to the default spool. */
+  #parked: Outcome | undefined;
 
-  constructor(transport: Transport, { batchSize = 5000, maxAgeMs = 100, maxPending = 100_000 }: ClientOptions) {
+  constructor(transport: Transport, options: ClientOptions) {
+    super(transport);
+    const { batchSize = 5000, maxAgeMs = 100, maxPending = 100_000 } = options;
     if (!([batchSize, maxPending].every((size) => Number.isInteger(size) && size > 0) && maxAgeMs >= 0)) {
       throw new RangeError("batchSize and maxPending must be positive integers, maxAgeMs at least 0");
     }
-    this.transport = transport;
     this.batchSize = batchSize;
     this.#maxAgeMs = Math.min(maxAgeMs, TIMER_MAX_MS);
     this.maxPending = maxPending;
+    this.#defaultSpool = new DefaultSpool(transport.coordinators, options);
+    this.leftovers = new Leftovers(transport, this.#defaultSpool, batchSize, () => this.inMemory());
   }
 
   /** Takes an item at once, so that a flush includes calls that were not awaited. Returns what to await. */
   abstract add(item: Item): Promise<unknown> | undefined;
-  /** Forgets the kept items of a tenant that is erased. */
-  abstract discard(tenant: string): Promise<void> | undefined;
+  /** Whether items may be waiting, here or in a spool. */
+  abstract mayKeepItems(): boolean;
   /** Returns false if there is no space even for a settlement. */
   protected abstract storeSettlement(item: Item): boolean;
-  /** Whether a flush needs more than the round that is running. */
-  protected abstract needsRound(): boolean;
-  /** Takes the items before its first `await`. It never rejects. */
-  protected abstract round(isAwaited: boolean): Promise<Outcome>;
-  /** The number of items that an exit now would lose. */
-  protected abstract atRisk(): number;
+  /** The undelivered items that are in no spool of the client's own. */
+  protected abstract inMemory(): Item[];
+  /** Forgets those items, and returns what is left of the last round's outcome without them. */
+  protected abstract clearMemory(outcome: Outcome): Outcome;
+  protected abstract discardOwn(tenant: string): Promise<void> | undefined;
+
+  /** Begins to deliver what earlier clients have left. */
+  inherit(): void {
+    this.leftovers.begin();
+  }
 
   /** Takes a settlement without waiting or throwing, even if the client is full. */
   queueSettlement(settlement: Settlement): void {
     const item = settlement.used;
     this.transport.settlements.add(settlement);
     if (this.storeSettlement(item)) return;
-    const error = new RequestError("not sent, because too many settlements are undelivered");
-    this.giveUp([{ item, error }], this.maxPending);
-  }
-
-  /** Lets `hook` add items when the process ends. Returns a function that removes the hook. */
-  static atExit(hook: () => void): () => void {
-    Sender.#watchExit();
-    Sender.#exitHooks.add(hook);
-    return () => Sender.#exitHooks.delete(hook);
-  }
-
-  /** Waits until everything added so far has been tried, and leaves the failures to a flush. */
-  drain(deadline = new Deadline()): Promise<Outcome> {
-    const needsRound = this.needsRound();
-    if (!needsRound && !this.#running) return Promise.resolve({});
-    let drain: Drain;
-    const drained = new Promise<Outcome>((resolve) => {
-      const retryUntil = performance.now() + this.transport.retryForMs;
-      const poll = this.#plan.bind(this, Infinity);
-      drain = { round: this.#roundsBegun + Number(needsRound), retryUntil, resolve: relay(resolve, poll) };
-      this.#drains.push(drain);
-      if (needsRound) this.#plan(0);
-    });
-    // Callers that have left must neither pile up during an outage, nor keep the process alive.
-    return deadline.bound(drained, () => {
-      this.#drains = this.#drains.filter((it) => it !== drain);
-      drain.resolve({});
-      this.#plan(Infinity);
-    });
-  }
-
-  async flush(concerns: Concern = () => true, deadline?: Deadline): Promise<void> {
-    if (deadline?.isWithin(0)) throw deadline.error();
-    const known = this.#lastReport;
-    // One with a deadline may leave without the failures, so they are logged.
-    const collectors = deadline?.isSet ? 0 : 1;
-    this.#flushes += collectors;
-    const { error, kept = [], note = "", refused = [] } = await this.drain(deadline);
-    this.#flushes -= collectors;
-    if (this.failures.length > 0) this.report();
-    // Also if a concurrent call has collected the failures: they may be this caller's.
-    const givenUp = this.#lastReport === known ? undefined : this.#lastReport;
-    if (error || refused.some(concerns)) {
-      const message = givenUp ? `${note}. Given up: ${givenUp.message}` : note;
-      throw new KeptError([...(givenUp?.failures ?? []), ...kept], message);
+    try {
+      this.#defaultSpool.store([item], [], { isDurable: false });
+    } catch (cause) {
+      const error = new RequestError("not sent, because too many settlements are undelivered", { cause });
+      this.giveUp([{ item, error }], this.maxPending);
     }
-    if (givenUp) throw givenUp;
   }
 
-  close(): Promise<void> {
+  /** Tries everything that a change of a tenant must come after, and leaves the failures to a flush. */
+  async drainAll(): Promise<void> {
+    await this.drain();
+    await this.leftovers.drain(new Deadline(), 0);
+  }
+
+  /** Forgets the kept items of a tenant that is erased. */
+  async discard(tenant: string): Promise<void> {
+    this.#refused = this.#refused.filter(({ item }) => item.tenant !== tenant);
+    this.plan(Infinity);
+    await this.discardOwn(tenant);
+    await this.#defaultSpool.discard(tenant);
+  }
+
+  async flushForRead(concerns: Concern, deadline: Deadline): Promise<void> {
+    if (deadline.isWithin(0)) throw deadline.error();
+    // One with a deadline may leave without the failures, so they are logged.
+    const error = await this.#collect(concerns, !deadline.isSet, () => this.drain(deadline));
+    if (error) throw error;
+    // Inherited items must not make a read miss its deadline.
+    if (!deadline.isSet) await this.leftovers.firstAttempt;
+  }
+
+  async flush(): Promise<void> {
+    const error = (await this.#collect(EVERYTHING, true, () => this.#deliver())) ?? this.transport.conflicts.take();
+    await this.ending.letGo();
+    if (error) throw error;
+  }
+
+  async close(): Promise<void> {
     this.isClosed = true;
-    return this.flush();
+    const error = await this.#collect(EVERYTHING, true, async () => this.#park(await this.#deliver()));
+    const conflicts = this.transport.conflicts.take();
+    await this.ending.letGo();
+    if (error && conflicts) {
+      // No later flush could throw them.
+      error.cause = conflicts;
+      error.message += `. Also, ${conflicts.message}`;
+    }
+    const thrown = error ?? conflicts;
+    if (thrown) throw thrown;
+  }
+
+  backUp(isFinal: boolean): void {
+    const [items, refused] = [this.inMemory(), this.#refused.map(({ item }) => item)];
+    const count = items.length + refused.length;
+    if (count === 0) return;
+    try {
+      const folder = this.#defaultSpool.store(items, refused, { isDurable: isFinal });
+      if (isFinal) log("warn", keptIn(folder, count));
+    } catch (error) {
+      const fate = isFinal ? "are lost, because the process ends" : "are only in memory, and the process may be killed";
+      log("error", `${String(count)} undelivered item(s) ${fate}: ${(error as Error).message}`);
+    }
+  }
+
+  protected needsBackUp(): boolean {
+    return this.#refused.length > 0;
+  }
+
+  /** Copies an item that is in memory to disk, if the process may end without notice. */
+  protected protect(item: Item): void {
+    if (!this.ending.isExposed) return;
+    try {
+      this.#defaultSpool.store([item], [], { isDurable: false });
+    } catch (error) {
+      this.#backUpLog.warn(`items wait only in memory, and are lost if the process ends: ${(error as Error).message}`);
+    }
+  }
+
+  /** Lets the copies of items go that a round has delivered or found invalid. */
+  protected dismiss(tried: readonly Item[], kept: readonly Item[], verdicts: readonly Failure[]): void {
+    if (!this.ending.isExposed) {
+      this.leftovers.lookNowAndThen();
+      return;
+    }
+    const open = new Set(kept.concat(verdicts.filter(mayPassLater).map(({ item }) => item)));
+    if (kept.length < tried.length) this.leftovers.dismiss(tried.filter((item) => !open.has(item)));
   }
 
   /** Makes a round due for this many items. Returns what their caller must await. */
   protected schedule(waiting: number): Promise<unknown> | undefined {
     this.isExiting = false;
-    if (waiting === Math.min(this.batchSize, this.maxPending)) this.#plan(0);
-    else if (waiting === 1) this.#plan(performance.now() + this.#maxAgeMs);
+    if (waiting === Math.min(this.batchSize, this.maxPending)) this.plan(0);
+    else if (waiting === 1) this.plan(this.ending.isUrgent ? 0 : performance.now() + this.#maxAgeMs);
+    // A busy server would otherwise serve until it is killed, and leave its last items in a spool that may die with it.
+    if (this.isWorkingInGrace && this.ending.isClosing) return untilKilled();
     return waiting % ADDS_PER_TURN_MAX === 0 ? new Promise((resolve) => setTimeout(resolve)) : undefined;
-  }
-
-  /** Makes a round due at once. */
-  protected hurry(): void {
-    this.#plan(0);
   }
 
   /** Hands items to the next flush. */
   protected giveUp(failures: readonly Failure[], listedMax = Infinity): void {
     this.transport.settlements.giveUp(failures.map(({ item }) => item));
     const isListed = this.failures.length < listedMax;
-    if (isListed) for (const failure of failures) this.failures.push(failure);
+    for (const failure of isListed ? failures : []) {
+      this.failures.push(failure);
+      if (mayPassLater(failure)) this.#refused.push(failure);
+    }
     // There may never be another flush to throw them.
     if (failures.length > 0 && (this.#flushes === 0 || !isListed)) log("error", new DeliveryError(failures).message);
   }
 
   protected report(): DeliveryError {
+    this.#refused = [];
+    this.plan(Infinity);
     return (this.#lastReport = new DeliveryError(this.failures.splice(0)));
   }
 
-  #plan(due: number): void {
-    this.#due = Math.min(this.#due, due);
-    if (this.#running?.isLost) this.#due = 0;
-    else if (this.#running) return;
-    this.#cancelTimer?.();
-    if (this.#due === Infinity) {
-      Sender.#busy?.delete(this);
-      return;
-    }
-    Sender.#watchExit().add(this);
-    const wait = Math.max(this.#due, this.#pausedUntil) - performance.now();
-    if (wait <= 0) {
-      void this.#run();
-      return;
-    }
-    // Timers can fire early, so this one only looks again.
-    this.#cancelTimer = startTimer(this.#plan.bind(this, Infinity), wait, !this.keeps || this.#drains.length > 0);
+  async #deliver(): Promise<Outcome> {
+    const outcome = await this.drain();
+    if (!outcome.error) await this.leftovers.drain();
+    return outcome;
   }
 
-  async #run(): Promise<void> {
-    const heartbeat = (this.#running = new Heartbeat());
-    // Calls that are not awaited share a round, and `add` returns first.
-    await Promise.resolve();
-    this.#due = Infinity;
-    const round = ++this.#roundsBegun;
-    const isAwaited = this.#drains.length > 0;
-    const outcome = await this.round(isAwaited);
-    heartbeat.stop();
-    if (this.#running !== heartbeat) return;
-    const { error, note, due = Infinity } = outcome;
-    if (note) this.#keptLog.warn(note);
-    const retryAt = Math.max(performance.now() + backoffMs(this.#errorsInARow), this.transport.readyAt());
-    this.#pausedUntil = error ? retryAt : 0;
-    this.#errorsInARow = error ? this.#errorsInARow + 1 : 0;
-    const mayPass = error instanceof RequestError && error.retryable;
-    this.#drains = this.#drains.filter((drain) => {
-      const goesOn = drain.round > round || (mayPass && this.#pausedUntil <= drain.retryUntil);
-      if (!goesOn) drain.resolve(outcome);
-      return goesOn;
-    });
-    this.#running = undefined;
-    // The request of this round may be about to end, so a waiting request begins the next round.
-    if (IS_WORKER && this.#drains.length > 0) this.#due = 0;
-    else this.#plan(this.#drains.length > 0 ? 0 : due);
+  /** Returns what a flush must throw after `deliver`. */
+  async #collect(
+    concerns: Concern,
+    isCollecting: boolean,
+    deliver: () => Promise<Outcome>,
+  ): Promise<DeliveryError | undefined> {
+    const [knownReport, knownParked] = [this.#lastReport, this.#parked];
+    this.#flushes += Number(isCollecting);
+    const outcome = await deliver();
+    this.#flushes -= Number(isCollecting);
+    if (this.failures.length > 0) this.report();
+    // Also if a concurrent call has collected the failures, or has closed the client: the items may be this caller's.
+    const givenUp = this.#lastReport === knownReport ? undefined : this.#lastReport;
+    const { error, kept = [], note = "", refused = [] } = (this.#parked !== knownParked && this.#parked) || outcome;
+    if (!error && !refused.some(concerns)) return givenUp;
+    const message = givenUp ? `${note}. Given up: ${givenUp.message}` : note;
+    return new KeptError([...(givenUp?.failures ?? []), ...kept], message);
   }
 
-  static #watchExit(): Set<Sender> {
-    if (Sender.#busy) return Sender.#busy;
-    const busy = (Sender.#busy = new Set<Sender>());
-    onProcess("beforeExit", () => {
-      for (const hook of Sender.#exitHooks) hook();
-      for (const sender of busy) {
-        // One last round. The event comes again after it.
-        if (sender.isExiting) continue;
-        sender.isExiting = true;
-        sender.#pausedUntil = 0;
-        sender.#plan(0);
-      }
-    });
-    onProcess("exit", () => {
-      for (const hook of Sender.#exitHooks) hook();
-      const lost = [...busy].reduce((sum, sender) => sum + sender.atRisk(), 0);
-      const remedy = "await close() first, or use a spool";
-      if (lost > 0) log("error", `${String(lost)} item(s) not delivered, because the process exits; ${remedy}`);
-    });
-    return busy;
+  /** Moves what is in memory to the default spool, or else hands it to the caller of `close`. */
+  #park(outcome: Outcome): Outcome {
+    this.leftovers.stop();
+    const error = outcome.error instanceof RequestError ? outcome.error : new RequestError("the client is closed");
+    const unsent = this.inMemory().map((item) => ({ item, error }));
+    const refused = this.#refused;
+    const [first] = [...unsent, ...refused];
+    if (!first) return outcome;
+    const rest = this.clearMemory(outcome);
+    const itemsOf = (failures: Failure[]) => failures.map(({ item }) => item);
+    const count = unsent.length + refused.length;
+    try {
+      const folder = this.#defaultSpool.store(itemsOf(unsent), itemsOf(refused), { isDurable: true });
+      const spooled = new Set(refused);
+      for (const failure of this.failures.splice(0)) if (!spooled.has(failure)) this.failures.push(failure);
+      const note = [`${keptIn(folder, count)}: ${first.error.message}`, ...(rest.note ? [rest.note] : [])].join(". ");
+      const kept = [...unsent, ...refused, ...(rest.kept ?? [])].slice(0, KEPT_LISTED_MAX);
+      this.#parked = { error: first.error, kept, note };
+    } catch (cause) {
+      const why = cause instanceof SpoolError ? cause.message : String(cause);
+      log("error", `${String(count)} undelivered item(s) are lost unless they are added again: ${why}`);
+      this.giveUp(unsent);
+      this.#parked = rest;
+    }
+    this.#refused = [];
+    this.cancel();
+    return this.#parked;
   }
 }
 
-function onProcess(event: "beforeExit" | "exit", listener: () => void): void {
-  try {
-    globalThis.process?.on?.(event, listener);
-  } catch {
-    // The edge runtime of Next.js has no exit, and a `process.on` that throws.
-  }
+function keptIn(folder: string, count: number): string {
+  return `${String(count)} item(s) not delivered, but kept in ${folder} for the next client with the same URL and key`;
 }

@@ -14,12 +14,16 @@ import { HeadcountError, SpoolError } from "./errors.js";
 import { log } from "./log.js";
 import { isReading } from "./readings.js";
 import { decode, encode } from "./records.js";
+import { POSIX_PROCESS } from "./runtime.js";
 import type { Item } from "./types.js";
 
 const VERSION = 1;
 const MANIFEST = "spool.json";
 /** The size at which a file is sealed. A delivery holds one file in memory. */
 const FILE_BYTES_MAX = 1024 * 1024;
+export const BYTES_MAX_DEFAULT = 2 ** 30;
+/** The most records in one write. Their size stays below that of a file, unless they are unusually long. */
+const WRITE_RECORDS_MAX = 500;
 /** How often a step is repeated because another process came between. */
 const RACES_MAX = 100;
 /** How long a file is left to the client that named it, unless somebody flushes. */
@@ -76,23 +80,22 @@ export class Spool {
   readonly folder: string;
   readonly #urls: string[];
   readonly #bytesMax: number;
+  readonly #renamesToRead: boolean;
   readonly #owner = Math.floor(Math.random() * Number.MAX_SAFE_INTEGER).toString(16);
   #serial = 0;
   readonly #files = new Map<Kind, OpenFile>();
   #synced = new Set<string>();
 
-  constructor(folder: string, urls: readonly string[], bytesMax: number) {
+  constructor(folder: string, urls: readonly string[], bytesMax: number, { renamesToRead = false } = {}) {
     if (!folder) throw new TypeError("spool must name a folder");
     if (/^[a-z][a-z0-9+.-]+:\//i.test(folder)) {
       throw new SpoolError("spool must name a folder on this machine, not a URL");
     }
-    if (!(bytesMax >= 1)) throw new RangeError("spoolMaxBytes must be positive");
-    if (typeof globalThis.process?.platform !== "string" || globalThis.process.platform === "win32") {
-      throw new SpoolError("a spool needs Node.js on a POSIX system; use keepTrying instead");
-    }
+    if (!POSIX_PROCESS) throw new SpoolError("a spool needs Node.js on a POSIX system");
     this.folder = paths.resolve(folder);
     this.#urls = [...new Set(urls)].sort();
     this.#bytesMax = bytesMax;
+    this.#renamesToRead = renamesToRead;
     try {
       this.bind();
     } catch (error) {
@@ -124,17 +127,29 @@ export class Spool {
   }
 
   add(item: Item): void {
-    const record = encode(item);
-    const kind = isReading(item) ? "readings" : "items";
-    try {
-      const file = this.#files.get(kind);
-      if (file && file.size + record.length <= file.sizeMax && file.append(record)) return;
-      for (let attempts = 0; attempts < RACES_MAX; attempts++) if (this.#open(kind, record).append(record)) return;
-    } catch (error) {
-      this.release();
-      throw this.explain(error);
+    this.#append(isReading(item) ? "readings" : "items", encode(item));
+  }
+
+  addAll(items: readonly Item[], refused: readonly Item[]): void {
+    for (const [kind, refusedKind] of REFUSED) {
+      const isOfKind = (item: Item) => isReading(item) === (kind === "readings");
+      this.#appendAll(kind, items.filter(isOfKind));
+      this.#appendAll(refusedKind, refused.filter(isOfKind));
     }
-    throw this.#contended();
+  }
+
+  /** Closes the files, and makes them survive a power failure. Unlike `sync`, it works while the process exits. */
+  finish(): void {
+    this.release();
+    for (const path of [...this.#names().map(([name]) => this.#path(name)), this.folder]) {
+      const fd = attempt(["ENOENT"], fs.openSync, path, "r");
+      if (fd === undefined) continue;
+      try {
+        fs.fsyncSync(fd);
+      } finally {
+        fs.closeSync(fd);
+      }
+    }
   }
 
   /** Appends refused items to a file of their own, durably. */
@@ -189,6 +204,16 @@ export class Spool {
     return this.#names().some(([, kind]) => kind?.startsWith("refused"));
   }
 
+  /**
+   * Returns the name under which a sealed file may be read, or undefined if another client was faster. In the default
+   * spool, a Python client may still append to such a file, until the file loses its name.
+   */
+  take(kind: Kind, name: string): string | undefined {
+    if (!this.#renamesToRead || name.includes(`-${this.#owner}-`)) return name;
+    const own = this.#newName(kind);
+    return attempt(["ENOENT"], rename, this.#path(name), this.#path(own)) && own;
+  }
+
   /** A file that another client has deleted reads as empty. */
   read(name: string): Content {
     const fd = attempt(["ENOENT"], fs.openSync, this.#path(name), "r");
@@ -230,13 +255,14 @@ export class Spool {
 
   /** Removes a tenant's items from all files, durably. */
   async discard(tenant: string): Promise<void> {
-    this.bind();
-    for (const kind of [...REFUSED.keys(), ...REFUSED.values()]) {
-      this.seal(kind);
-      for (const name of this.sealed(kind)) await this.#discardFrom(name, tenant);
+    try {
+      this.bind();
+      for (const kind of [...REFUSED.keys(), ...REFUSED.values()]) await this.#discardOfKind(kind, tenant);
+      this.sweep(0);
+      await sync(this.folder);
+    } catch (error) {
+      throw this.explain(error);
     }
-    this.sweep(0);
-    await sync(this.folder);
   }
 
   /** Deletes temporary files. Their items are still in the files that they were to replace. */
@@ -266,7 +292,7 @@ export class Spool {
   }
 
   #create(): void {
-    fs.mkdirSync(this.folder, { recursive: true, mode: 0o700 });
+    makeFolder(this.folder);
     // A folder that serves others too keeps its mode, as does a volume of another owner. The files are private.
     if (fs.readdirSync(this.folder).length === 0 && !(fs.statSync(this.folder).mode & STICKY)) {
       attempt(["EPERM"], fs.chmodSync, this.folder, 0o700);
@@ -282,6 +308,24 @@ export class Spool {
       fs.closeSync(fd);
       remove(temporary);
     }
+  }
+
+  #appendAll(kind: Kind, items: readonly Item[]): void {
+    for (let at = 0; at < items.length; at += WRITE_RECORDS_MAX) {
+      this.#append(kind, items.slice(at, at + WRITE_RECORDS_MAX).map(encode).join(""));
+    }
+  }
+
+  #append(kind: Kind, records: string): void {
+    try {
+      const file = this.#files.get(kind);
+      if (file && file.size + records.length <= file.sizeMax && file.append(records)) return;
+      for (let attempts = 0; attempts < RACES_MAX; attempts++) if (this.#open(kind, records).append(records)) return;
+    } catch (error) {
+      this.release();
+      throw this.explain(error);
+    }
+    throw this.#contended();
   }
 
   #open(kind: Kind, record: string): OpenFile {
@@ -301,6 +345,21 @@ export class Spool {
       );
     }
     return file;
+  }
+
+  async #discardOfKind(kind: Kind, tenant: string): Promise<void> {
+    this.seal(kind);
+    for (let attempts = 0; attempts < RACES_MAX; attempts++) {
+      let isComplete = true;
+      for (const name of this.sealed(kind)) {
+        const taken = this.take(kind, name);
+        if (taken !== undefined) await this.#discardFrom(taken, tenant);
+        // Another client has renamed it, perhaps before it lost the tenant's items.
+        if (taken === undefined) isComplete = false;
+      }
+      if (isComplete) return;
+    }
+    throw this.#contended();
   }
 
   async #discardFrom(name: string, tenant: string): Promise<void> {
@@ -335,6 +394,14 @@ export class Spool {
   #path(name: string): string {
     return `${this.folder}/${name}`;
   }
+}
+
+/** Creates a folder and its missing parents. With `recursive`, Node.js never returns for a path below /proc. */
+export function makeFolder(path: string): void {
+  const parent = paths.dirname(path);
+  if (fs.existsSync(path) || parent === path) return;
+  makeFolder(parent);
+  attempt(["EEXIST"], fs.mkdirSync, path, 0o700);
 }
 
 function parseManifest(text: string): { version?: unknown; urls?: unknown } {

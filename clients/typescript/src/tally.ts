@@ -11,7 +11,8 @@ const DECIMALS = 60;
 const ZERO_MAX = unitsOf("0.5e-12");
 
 export class Tally {
-  hasNotes = false;
+  /** The estimate of each meter that has no note. */
+  readonly #unnoted: Map<string, string>;
   #sums: Map<string, bigint>;
 
   /** Begins with 0 in each meter of the estimate. */
@@ -21,6 +22,7 @@ export class Tally {
         throw new RangeError(`the estimate of "${meter}" must be above 0 at 12 decimals, or it would pass any limit`);
       }
     }
+    this.#unnoted = new Map(Object.entries(estimate));
     this.#sums = new Map(Object.keys(estimate).map((meter) => [meter, 0n]));
   }
 
@@ -34,7 +36,14 @@ export class Tally {
     }
     if (sums.size > VALUES_MAX) throw new RangeError(`a reservation has at most ${String(VALUES_MAX)} meters`);
     this.#sums = sums;
-    this.hasNotes ||= notes.length > 0;
+    for (const [meter] of notes) this.#unnoted.delete(meter);
+  }
+
+  /** Notes the estimate for each meter that has no note. Returns those meters. */
+  keepEstimates(): string[] {
+    const meters = [...this.#unnoted.keys()];
+    this.note("set", Object.fromEntries(this.#unnoted));
+    return meters;
   }
 
   get isZero(): boolean {

@@ -4,6 +4,7 @@
 
 import { Addresses, BY_NAME, isConnectTimeout, isUnsent } from "./addresses.js";
 import { isRenderSignal, uncached } from "./caching.js";
+import { Conflicts } from "./conflicts.js";
 import { Deadline, TIMER_MAX_MS } from "./deadline.js";
 import { parseEndpoint, USAGE, type Endpoint } from "./endpoints.js";
 import { EXPIRED, ExpiredError, RequestError } from "./errors.js";
@@ -106,7 +107,7 @@ export class Transport {
   readonly session = new Session();
   readonly settlements = new Settlements();
   readonly warnings = new Throttle();
-  readonly conflictWarnings = new Throttle();
+  readonly conflicts = new Conflicts();
   /** In the order of preference. */
   readonly coordinators: Coordinator[];
   readonly retryForMs: number;

@@ -5,24 +5,24 @@ export interface ClientOptions {
   batchSize?: number;
   /** How long an item waits for its batch to fill. Default: 100. */
   maxAgeMs?: number;
-  /** The number of unacknowledged items at which `add` waits. Default: 100,000. */
+  /** The number of unacknowledged items at which `add` waits, for up to `retryForMs`. Default: 100,000. */
   maxPending?: number;
   /** The timeout of one attempt. A read of usage gets a minute more. Default: 15,000. */
   timeoutMs?: number;
-  /** How long a request is retried, or a flush waits for items that are kept. Default: 60,000. */
+  /** How long a request is retried, or a flush, `close` or the exit waits for items. Default: 60,000. */
   retryForMs?: number;
   /** Whether reads also include what other clients have posted to other coordinators. */
   strong?: boolean;
   /** Replaces the global `fetch`, as for a proxy or a private certificate authority. */
   fetch?: typeof fetch;
   /**
-   * A folder that keeps items until they are delivered, through crashes and outages. Processes may share it. Reads are
-   * then strong.
+   * A folder that has each item from its `add` to its delivery, so that it survives even `kill -9`. Processes may share
+   * it. Reads are then strong.
    */
   spool?: string | undefined;
   /** The size of the spool at which `add` throws a `SpoolError`. Default: 1 GiB. */
   spoolMaxBytes?: number;
-  /** Without a spool, whether items are retried for as long as the queue has space. */
+  /** It has no effect: items are always retried. */
   keepTrying?: boolean;
   /** Without a spool, whether `add` waits while the queue is full, or throws a `DeliveryError`. Default: true. */
   block?: boolean;
@@ -331,7 +331,7 @@ export interface ReserveOptions {
   deadlineMs?: number | undefined;
   /**
    * Whether to serve and bill without a decision, unless an attempt failed with a 4xx other than a balance's 410,
-   * which the client follows. It needs `spool` or `keepTrying`.
+   * which the client follows.
    */
   failOpen?: boolean | undefined;
   /** Cancels the reservation while it waits for the decision. A later abort has no effect. */
@@ -348,6 +348,9 @@ export interface Reservation {
   readonly add: (values: NewReading["values"]) => void;
   /** Replaces the noted amounts of these meters. */
   readonly set: (values: NewReading["values"]) => void;
-  /** Queues the noted amounts, with 0 for other meters. It never throws, and further calls do nothing. */
+  /**
+   * Queues the noted amounts. A reserved meter without a note keeps its estimate, which is logged as an error. It never
+   * throws, and further calls do nothing.
+   */
   readonly settle: () => void;
 }

@@ -1,0 +1,63 @@
+// Refuses a mistyped option in an object that may also have unrelated fields, such as a program's whole configuration.
+//
+// Invariant: a field is refused only if its name resembles an option's, or if it asks for what the call cannot do.
+
+import type { ClientOptions, Paging, ReadOptions } from "./types.js";
+
+const CLIENT_OPTIONS = Object.keys({
+  key: 0,
+  batchSize: 0,
+  maxAgeMs: 0,
+  maxPending: 0,
+  timeoutMs: 0,
+  retryForMs: 0,
+  strong: 0,
+  fetch: 0,
+  spool: 0,
+  spoolMaxBytes: 0,
+  keepTrying: 0,
+  block: 0,
+} satisfies Record<keyof ClientOptions, 0>);
+export const READ_OPTIONS: readonly (keyof ReadOptions)[] = ["deadlineMs", "flush"];
+export const LIST_OPTIONS: readonly (keyof (Paging & ReadOptions))[] = [...READ_OPTIONS, "prefix", "pageSize"];
+/** What people put around an option's name, as in `apiKey`, `spoolDir` and `timeout` for `timeoutMs`. */
+const AFFIXES = /^(?:api|tenant)|(?:ms|seconds|dir|directory|folder|path|reads)$/g;
+/** The parameters by which other reads select a part of a tenant's items. */
+const SELECTORS = ["from", "to", "where"];
+
+export function checkClientOptions(given: ClientOptions): void {
+  if (typeof given !== "object") throw new TypeError("the options of a client must be an object, such as { key }");
+  checkSpelling(given, CLIENT_OPTIONS);
+}
+
+/** Checks the options of a read without a period. As a callback, such a read gets arbitrary arguments. */
+export function checkTimeless(given: unknown, known: readonly string[] = READ_OPTIONS): void {
+  if (typeof given !== "object" || given === null || Object.getPrototypeOf(given) !== Object.prototype) return;
+  checkSpelling(given, known);
+  const selector = fieldsOf(given).find((field) => SELECTORS.includes(field));
+  if (selector) throw new TypeError(`this read covers all time and takes no "${selector}"; use usage() or meter()`);
+}
+
+export function checkSpelling(given: object, known: readonly string[]): void {
+  for (const field of fieldsOf(given)) {
+    const meant = known.includes(field) ? undefined : known.find((name) => isNear(stem(field), stem(name)));
+    if (meant) throw new TypeError(`there is no option "${field}"; did you mean "${meant}"?`);
+  }
+}
+
+function fieldsOf(given: object): string[] {
+  return Object.entries(given).flatMap(([field, value]) => (value === undefined ? [] : [field]));
+}
+
+function stem(name: string): string {
+  return name.toLowerCase().replace(/[_-]/g, "").replace(AFFIXES, "");
+}
+
+/** Whether they differ by at most one letter, or by a swap of two. With another first letter it is another word. */
+function isNear(a: string, b: string): boolean {
+  let same = 0;
+  while (same < a.length && a[same] === b[same]) same++;
+  const [x, y] = [a.slice(same), b.slice(same)];
+  const swapped = x.charAt(1) + x.charAt(0) + x.slice(2);
+  return same > 0 && (x.slice(1) === y.slice(1) || x.slice(1) === y || x === y.slice(1) || swapped === y);
+}
