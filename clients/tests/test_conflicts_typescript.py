@@ -18,7 +18,7 @@ import { Client, ConflictError, DeliveryError } from "headcount";
 const [url, spool] = process.argv.slice(1), same = assert.deepEqual, time = "2025-05-10T12:00:00Z";
 // Each request meets the next fault.
 const faults = [], faulty = (...request) => (faults.shift() ?? ((forward) => forward()))(() => fetch(...request));
-const start = () => new Client(url, { maxAgeMs: 3.6e6, fetch: faulty, spool: spool || undefined }), client = start();
+const client = new Client(url, { maxAgeMs: 3.6e6, fetch: faulty, spool: spool || undefined });
 const post = (id, n, revision) => client.addReading({ tenant: "a", id, time, values: { n }, revision });
 const thrown = (call) => call.then(() => assert.fail("no error"), (error) => error);
 const listed = (error) => error.conflicts.map(({ reading, code }) => [reading.id, code]);
@@ -83,7 +83,9 @@ def test_typescript_is_silent_about_retries_replays_and_settlements(script: Scri
 
 def test_typescript_loses_neither_conflicts_nor_failures_and_bounds_the_list(script: Script) -> None:
     script("""
-        const fill = async (n) => { for (let id = 0; id < 1200; id++) await post(id, n); };
+        async function fill(n) {
+          for (let id = 0; id < 1200; id++) await post(id, n).then(id === 600 ? total : undefined);
+        }
         await fill(1).then(() => client.flush());
         await fill(2).then(() => client.add("a", ".."));
         same((await thrown(client.flush())).name, "DeliveryError");
