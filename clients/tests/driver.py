@@ -131,6 +131,8 @@ async def main():
                 result = await run(client, method, args)
         except headcount.KeptError as error:
             result = {"kept": sorted(f.item.id for f in error.failures)}
+        except headcount.ConflictError as error:
+            result = {"conflicts": [[it.reading.id, it.code] for it in error.conflicts]}
         except headcount.SpoolError as error:
             result = {"spool": str(error)}
         except headcount.DeliveryError as error:

@@ -125,7 +125,7 @@ def test_python_ends_every_read_at_its_deadline(in_python, frozen, dripping, tmp
         for name in READS:
             await expires(client, name)
         await expires(client, deadline=0)
-        for options in ({{}}, {{"keep_trying": True}}, {{"spool": "{tmp_path}"}}):
+        for options in ({{}}, {{"spool": "{tmp_path}"}}):
             client = kind("{frozen}", **options)
             await done(client.add("a", 1))
             await expires(client)
@@ -145,7 +145,7 @@ def test_typescript_ends_every_read_at_its_deadline(in_node, frozen, dripping, t
     in_node(f"""
         for (const name in READS) await expires(new Client("{frozen}"), name);
         await expires(client, "count", {{ deadlineMs: 0 }});
-        for (const options of [{{}}, {{ keepTrying: true }}, {{ spool: "{tmp_path}" }}]) {{
+        for (const options of [{{}}, {{ spool: "{tmp_path}" }}]) {{
             const busy = new Client("{frozen}", options);
             await busy.add("a", 1);
             for (const name of ["count", "counts"]) await expires(busy, name);

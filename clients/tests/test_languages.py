@@ -108,9 +108,9 @@ def test_python_survives_fork(python, service, proxy):
 def test_python_survives_a_fork_in_c(python, service, tmp_path, has_spool):
     python(f"""
         import asyncio, ctypes, os, sys, time
-        from headcount import _sender
+        from headcount import _rounds
         # Like any thread that runs at such a fork, a sender that polls could leave the interpreter's lock broken.
-        _sender.EXIT_POLL_S = 3600
+        _rounds.EXIT_POLL_S = 3600
         spool = {str(tmp_path) if has_spool else None!r}
         client, aclient = Client(url, max_age=3600, spool=spool), AsyncClient(url, max_age=3600)
         client.add("a", "parent")
@@ -124,7 +124,7 @@ def test_python_survives_a_fork_in_c(python, service, tmp_path, has_spool):
             lambda: (client.close(), os._exit(0)),
         ):
             if ctypes.PyDLL(None).fork() == 0:
-                _sender.EXIT_POLL_S = 0.01
+                _rounds.EXIT_POLL_S = 0.01
                 work()
                 sys.exit()
             assert os.wait()[1] == 0
@@ -282,15 +282,6 @@ def test_typescript_reads_no_other_name(node):
         await assert.rejects(client.counts(["\\ud800"]), { status: 400 });
         await assert.rejects(client.count("\\ud800"), { status: 400 });
     """)
-
-
-def test_typescript_logs_what_a_crash_drops(node):
-    done = node("""
-        process.on("exit", () => { process.exitCode = 0; });
-        await client.add("a", 1);
-        throw new Error("crash");
-    """)
-    assert "1 item(s) not delivered, because the process exits" in done.stderr
 
 
 def test_typescript_loads_as_commonjs(app, proxy, service):

@@ -134,11 +134,11 @@ def test_digests_keep_all_digits(client: Driver) -> None:
 
 def test_an_earlier_release_refuses_only_readings(client: Driver, proxy: Proxy) -> None:
     without_meters(proxy)
+    assert all("upgrade the service" in client("why", "meters", tenant) for tenant in ("a", "a/b"))
     client("add_reading", reading("a", "r", 1))
     client("add", "a", "event", TIME // 1000)
-    assert client("flush") == {"undelivered": [["r", False, {"cost": "1"}]]}
-    assert client("count", "a") == 1
-    assert all("upgrade the service" in client("why", "meters", tenant) for tenant in ("a", "a/b"))
+    assert client("flush") == {"kept": ["r"]}
+    assert proxy.service.count("a") == 1
 
 
 @pytest.mark.parametrize(("writer", "heir"), [("python", "typescript"), ("typescript", "python")])

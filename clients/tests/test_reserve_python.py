@@ -89,7 +89,7 @@ def user(request: pytest.FixtureRequest, hc: Any, proxy: Proxy) -> Iterator[User
             yield user
 
 
-def test_exactly_the_valid_notes_are_billed(user: User, service: Service, caplog: pytest.LogCaptureFixture) -> None:
+def test_exactly_the_valid_notes_are_billed(user: User, service: Service) -> None:
     with pytest.raises(KeyError), user.reserve("a") as call, decimal.localcontext(decimal.Context(prec=2)):
         assert stored(service, "a") == [OPEN]
         for note in {"usd": 0.1, "images": 7}, {"usd": "9e19"}, {"usd": 0.2}, {"usd": None}:
@@ -101,10 +101,9 @@ def test_exactly_the_valid_notes_are_billed(user: User, service: Service, caplog
         raise KeyError
     assert user.billed("a") == [(2, {"tokens": "0", "usd": "90000000000000000000.3", "images": "2"}, ANN)]
     assert user.wait(user.client.lookup_reading("a", call.id)).meters["usd"].time == call.time
-    assert "nothing noted" not in caplog.text
-    with user.reserve("unused"):
-        pass
-    assert user.billed("unused") == [CANCELLED] and "nothing noted" in caplog.text
+    with user.reserve("unused") as call:
+        call.set({"tokens": 0})
+    assert user.billed("unused") == [CANCELLED]
     with user.reserve("closed") as call:
         call.add({"tokens": 5})
         user.close()
@@ -113,9 +112,24 @@ def test_exactly_the_valid_notes_are_billed(user: User, service: Service, caplog
             call.set({"tokens": 6})
 
 
+@pytest.mark.parametrize("note", [{}, {"tokens": None}, {"usd": 2}])
+def test_a_normal_end_bills_the_estimate_of_an_unnoted_meter_and_raises(user: User, note: dict[str, Any]) -> None:
+    with pytest.raises(RuntimeError, match="without a note of 'tokens'.* 0 if"), user.reserve("a") as call:
+        call.add(note)
+    noted = {meter: str(it) for meter, it in note.items() if it}
+    assert user.billed("a") == [(2, {"tokens": "4000", **noted}, ANN)]
+    assert user.serve("a") == "LimitExceeded"
+
+
+def test_closing_an_open_reservation_bills_only_notes(user: User, service: Service) -> None:
+    with user.reserve("a"):
+        user.close()
+    assert stored(service, "a") == [CANCELLED]
+
+
 def test_only_pending_settlements_cause_a_second_spend(user: User, proxy: Proxy, tmp_path: Path) -> None:
     eight, marked = {f"d{n}": n for n in range(8)}, {"headcount_reserved": False}
-    for wrong in {"tokens": 0}, {"tokens": -1}, {"dimensions": eight}, {"dimensions": marked}, {"fail_open": True}:
+    for wrong in {"tokens": 0}, {"tokens": -1}, {"dimensions": eight}, {"dimensions": marked}:
         assert user.serve("a", **wrong) == "ValueError" and not proxy.seen
     assert user.serve("a" * 4000) == "ValueError" and not proxy.seen
     for tenant, spool in ("memory", None), ("spool", tmp_path):
@@ -130,7 +144,6 @@ def test_only_pending_settlements_cause_a_second_spend(user: User, proxy: Proxy,
 
 
 def test_spends_without_a_decision(user: User, proxy: Proxy) -> None:
-    user.open(keep_trying=True)
     for tenant, fault, fail_open, outcome, bill in [
         ("lost", lambda forward: (forward(), UNAVAILABLE(forward))[1], False, "SpendError", [CANCELLED]),
         ("outage", UNAVAILABLE, True, "served", [settled(200)]),
@@ -143,7 +156,7 @@ def test_spends_without_a_decision(user: User, proxy: Proxy) -> None:
     assert user.serve("refused", fail_open=True) == "served"
     assert user.billed("refused") == [settled(200)] * 2
 
-    user.open(keep_trying=True, retry_for=3600)
+    user.open(retry_for=3600)
     proxy.faults = [problem(429, "rate-limited")] + [answer(503, headers={"Retry-After": "10"})]
     assert (user.serve("mixed", fail_open=True, deadline=9), user.billed("mixed")) == ("SpendError", [CANCELLED])
     limited = {"type": "urn:headcount:problem:rate-limited"}
@@ -190,7 +203,7 @@ def test_a_balance_is_right_after_a_restore(user: User, service: Service) -> Non
 
 def test_only_a_followed_410_fails_open(user: User, service: Service, proxy: Proxy) -> None:
     service.http.post("/expire?before=2025-05-01T00:00:00Z").raise_for_status()
-    user.open(keep_trying=True, retry_for=9)
+    user.open(retry_for=9)
     balance, lifetime = user.hc.Limit.balance("tokens"), user.hc.Limit("tokens", 5000)
     outage = answer(503, headers={"Retry-After": "10"})
     for tenant, limits, faults, outcome, bill in [
@@ -221,12 +234,13 @@ def test_amounts_that_round_to_0_are_0(user: User) -> None:
     assert user.billed("b") == [CANCELLED]
 
 
-def test_settlements_beyond_a_full_spool_are_kept_until_close(user: User, proxy: Proxy, tmp_path: Path) -> None:
+def test_settlements_beyond_a_full_spool_are_kept(user: User, proxy: Proxy, tmp_path: Path) -> None:
     user.open(spool=tmp_path, spool_max_bytes=1)
     user.serve("firewall")
-    proxy.faults = [answer(403)]
+    proxy.faults = [lambda forward: answer(403)(forward) if proxy.seen[-1].body.strip() else forward()] * 1000
     with pytest.raises(user.hc.DeliveryError, match="1 item.*firewall"):
         user.billed("firewall")
+    proxy.faults = []
     user.serve("kept")
     proxy.faults = [UNAVAILABLE] * 1000
     for _ in range(2):
@@ -234,10 +248,13 @@ def test_settlements_beyond_a_full_spool_are_kept_until_close(user: User, proxy:
             user.billed("kept")
     proxy.faults = []
     assert user.billed("kept") == [settled(200)]
-    user.serve("lost")
+    user.serve("closed")
     proxy.faults = [UNAVAILABLE] * 1000
-    with pytest.raises(user.hc.DeliveryError, match="1 item.*lost"):
+    with pytest.raises(user.hc.KeptError, match="1 item.*spool .*/state/headcount/"):
         user.close()
+    proxy.faults = []
+    user.open()
+    assert user.billed("closed") == [settled(200)]
 
 
 @pytest.mark.parametrize("closes", [False, True])

@@ -100,12 +100,11 @@ def test_429_waits_for_retry_after(client, proxy, second):
     assert not second.seen
 
 
-def test_a_retry_after_beyond_the_budget_returns_the_items(client, proxy):
+def test_a_retry_after_beyond_the_budget_ends_a_flush_and_keeps_the_items(client, proxy):
     proxy.faults = [answer(503, headers={"Retry-After": formatdate(time.time() + 86400, usegmt=True)})]
     client.open(proxy, retry_for=5)
-    for id in "12":
-        client("add", "a", id)
-        assert client("flush") == {"undelivered": [[id, True]]}
+    client("add", "a", "1")
+    assert client("flush") == {"kept": ["1"]}
     assert len(proxy.seen) == 1
 
 
@@ -138,7 +137,8 @@ def test_408_halves_a_batch_and_repeats_a_single_item(client, proxy):
     proxy.faults = [answer(408)] * 3
     client("fill", "a", 4)
     assert client("count", "a") == 4
-    assert [len(seen.body.splitlines()) for seen in proxy.seen[:4]] == [4, 2, 1, 1]
+    assert [len(seen.body.splitlines()) for seen in proxy.seen[:3]] == [4, 2, 1]
+    assert proxy.seen[3].body.startswith(proxy.seen[2].body)
 
 
 def test_long_items_make_smaller_batches(client, proxy):
@@ -247,21 +247,35 @@ def test_a_forbidden_tenant_comes_back_alone(client, proxy, service):
     assert proxy.seen[-1].query["consistency"] == "strong"
 
 
-def test_an_outage_returns_every_item_once_in_bounded_memory(client, proxy, service):
+def test_an_outage_keeps_what_was_taken_and_a_full_queue_refuses_the_rest(client, proxy, service):
     service.kill()
     client.open(proxy, retry_for=0, batch_size=2, max_pending=5)
-    errors = [client("add", "a", str(n)) for n in range(40)] + [client("flush")]
-    reports = [error["undelivered"] for error in errors if error]
-    assert sorted(sum(reports, [])) == sorted([str(n), True] for n in range(40))
-    assert max(map(len, reports)) <= 11
+    results = [client("add", "a", str(n)) for n in range(8)]
+    assert results == [None] * 5 + [{"undelivered": [[id, True]]} for id in "567"]
+    assert client("flush") == client("count", "a") == {"kept": list("01234")}
+    service.start()
+    until(lambda: service.count("a") == 5)
+    assert client("flush") is None
 
 
-def test_a_response_of_something_else_is_no_acknowledgement(client, proxy):
+def test_a_refusal_of_every_post_is_no_acknowledgement_and_keeps_the_items(client, proxy):
     redirect = answer(302, headers={"Location": "/healthz"})
-    for fault in (answer(200, text="<html>"), answer(200, json={"accepted": 0}), redirect):
-        proxy.faults = [fault]
-        client("add", "a", "1")
-        assert client("flush") == {"undelivered": [["1", False]]}
+    others = [answer(200, text="<html>"), answer(200, json={"accepted": 0}), redirect]
+    for id, fault in enumerate([*others, problem(401, "key-required"), problem(404, "not-found")]):
+        proxy.faults = [fault] * 1000
+        client("add", "a", str(id))
+        assert client("flush") == {"kept": [str(id)]}
+        proxy.faults = []
+        until(lambda count=id + 1: proxy.service.count("a") == count)
+        assert client("flush") is None
+
+
+def test_an_item_that_a_firewall_refuses_comes_back_alone(client, proxy):
+    proxy.faults = [lambda forward: answer(403)(forward) if b"<script>" in proxy.seen[-1].body else forward()] * 1000
+    client("fill", "a", 20)
+    client("add", "a", "<script>")
+    assert client("flush") == {"undelivered": [["<script>", False]]}
+    assert client("count", "a") == 20
 
 
 FOREIGN = [
@@ -284,14 +298,14 @@ def test_a_response_of_something_else_causes_failover(client, proxy, second):
     assert len(proxy.seen) == len(second.seen) == 2 * len(FOREIGN)
 
 
-def test_a_response_of_something_else_at_all_urls_fails_at_once(client, proxy, second):
+def test_a_response_of_something_else_at_all_urls_ends_a_flush_at_once(client, proxy, second):
+    client.open(proxy, second)
+    for tenant in "ab":
+        client("add", tenant, tenant)
     for fault in FOREIGN:
-        proxy.faults, second.faults = [fault], [fault]
-        client.open(proxy, second)
-        for tenant in "ab":
-            client("add", tenant, tenant)
-        assert client("flush") == {"undelivered": [["a", False], ["b", False]]}
-    assert len(proxy.seen) == len(second.seen) == len(FOREIGN)
+        proxy.faults, second.faults = [fault] * 1000, [fault] * 1000
+        assert client("flush") == {"kept": ["a", "b"]}
+    assert proxy.seen and second.seen
 
 
 @pytest.mark.parametrize("client", ["python", "asyncio", "typescript"], indirect=True)

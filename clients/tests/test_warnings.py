@@ -1,6 +1,6 @@
 """What the clients log about a post that the service has acknowledged.
 
-Invariant: a warning fails no call, and one kind of warning never hides another.
+Invariant: a warning fails no call.
 """
 
 from collections.abc import Callable
@@ -16,7 +16,7 @@ WITH_SPOOL = ["python", "asyncio", "typescript"]
 @pytest.mark.parametrize(
     ("name", "has_spool"), [(name, False) for name in [*WITH_SPOOL, "rust"]] + [(name, True) for name in WITH_SPOOL]
 )
-def test_warnings_and_conflicts_are_each_logged_once(
+def test_warnings_are_logged_once(
     launch: Callable[[str], Driver],
     proxy: Proxy,
     tmp_path: Path,
@@ -35,8 +35,4 @@ def test_warnings_and_conflicts_are_each_logged_once(
         return [line for line in capfd.readouterr().err.splitlines() if line.startswith("headcount: ")]
 
     assert log_of_post(100, 0) == ["headcount: the service warns: look here"]
-    assert log_of_post(100, 0) == [], "a retry is no conflict"
-    assert log_of_post(200, 1) == [], "a correction is no conflict"
-    [line] = log_of_post(900, 1)
-    assert "1 conflicting reading" in line and "greater revision" in line
-    assert log_of_post(901, 1) == []
+    assert log_of_post(200, 1) == []

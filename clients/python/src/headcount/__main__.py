@@ -1,4 +1,4 @@
-"""`python -m headcount spool DIR` shows what waits in a spool, and with `--flush` delivers it.
+"""`python -m headcount spool [DIR]` shows what waits in a spool, and with `--flush` delivers it.
 
 Invariant: without `--flush` it changes nothing, and it never creates a spool.
 """
@@ -9,6 +9,7 @@ import argparse
 import os
 import sys
 
+from . import _default_spool
 from ._client import Client
 from ._spool import MANIFEST, Spool, read_urls
 from ._types import HeadcountError, SpoolError
@@ -22,19 +23,44 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m headcount", description="Tools of the client for Headcount.")
     about = "show how many items wait in a spool, and the age of their files"
     command = parser.add_subparsers(dest="command", required=True).add_parser("spool", help=about, description=about)
-    command.add_argument("folder", metavar="DIR")
+    command.add_argument("folder", metavar="DIR", nargs="?", help="by default, all default spools of this user")
     command.add_argument("--flush", action="store_true", help="deliver them, with the API key in HEADCOUNT_KEY")
     args = parser.parse_args()
+    is_default = args.folder is None
     try:
-        urls = read_urls(args.folder)
-        spool = Spool(args.folder, urls, sys.maxsize)
+        folders = _default_spool.all_folders() if is_default else [args.folder]
+    except OSError as error:
+        print(f"error: {error}", file=sys.stderr)
+        return 1
+    if not folders:
+        print("0 item(s) wait: this user has no default spool")
+    return max([_visit(folder, is_default, args.flush) for folder in folders], default=0)
+
+
+def _visit(folder: str, is_default: bool, flushes: bool) -> int:
+    try:
+        urls = read_urls(folder)
+        spool = Spool(folder, urls, sys.maxsize)
+        if is_default:
+            print(f"{folder}:")
         _show(spool, urls)
-        if args.flush:
-            _flush(spool, urls)
+        if flushes and (spool.ages() or not is_default):
+            _flush(spool, urls, _key_of(folder, urls) if is_default else os.environ.get("HEADCOUNT_KEY"))
     except (HeadcountError, OSError, ValueError) as error:
         print(f"error: {error}", file=sys.stderr)
         return 1
     return 0
+
+
+def _key_of(folder: str, urls: list[str]) -> str:
+    """One key must not deliver the items of another, unless the user names the folder."""
+    for key in os.environ.get("HEADCOUNT_KEY", "").strip(), "":
+        if _default_spool.name(urls, key) == os.path.basename(folder):
+            return key
+    raise SpoolError(
+        f"the spool {folder} belongs to another key; set HEADCOUNT_KEY to that key, "
+        "or name the folder to deliver it with this one"
+    )
 
 
 def _show(spool: Spool, urls: list[str]) -> None:
@@ -47,11 +73,13 @@ def _show(spool: Spool, urls: list[str]) -> None:
         print(f"  {name}: {count} item(s), {_age(age_s)} old" + (f", {damaged} damaged" if damaged else ""), flush=True)
 
 
-def _flush(spool: Spool, urls: list[str]) -> None:
+def _flush(spool: Spool, urls: list[str], key: str | None) -> None:
     # The application could not read the files that another user writes.
     if (owner := os.stat(os.path.join(spool.folder, MANIFEST)).st_uid) != os.geteuid():
         raise SpoolError(f"the spool {spool.folder} belongs to the user {owner}; flush it as that user")
-    Client(urls, key=os.environ.get("HEADCOUNT_KEY"), spool=spool.folder, retry_for=RETRY_FOR_S).close()
+    Client(urls, key=key, spool=spool.folder, retry_for=RETRY_FOR_S).close()
+    if spool.has_held():
+        raise SpoolError(f"a running client holds items in {spool.folder}, and delivers them itself")
     print("All are delivered.")
 
 

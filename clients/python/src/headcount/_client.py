@@ -12,15 +12,16 @@ from typing import TypeVar
 
 import httpx
 
-from . import _meters, _reads
+from . import _ending, _meters, _reads
 from ._deadline import Deadline
-from ._delivery import Row, deliver, failure, reading_row
+from ._default_spool import DefaultSpool
+from ._delivery import ReadingId, Row, VoidId, deliver, fail, failure, line, reading_row
 from ._names import text, texts
 from ._queue import Queue
-from ._readings import amounts
+from ._readings import Amounts, amounts
 from ._reservations import AsyncBlock, Block, Reservation, settle_open
 from ._routes import Route
-from ._sender import Sender
+from ._sender import Batching, Sender
 from ._session import with_one_token
 from ._spends import Spend
 from ._spool import Spool
@@ -82,40 +83,51 @@ class _Base:
         keep_trying: bool = False,
         block: bool = True,
     ) -> None:
-        """Create a client. It connects on first use, or at once if its spool has items.
+        """Create a client. It connects on first use, or at once if an earlier client has left items.
 
         Args:
             url: The service, or the coordinators of one cluster.
             key: The API key.
             batch_size: The most items in a post.
             max_age: Seconds that an item waits for its batch to fill.
-            max_pending: The number of unacknowledged items at which `add` waits.
+            max_pending: The number of unacknowledged items at which `add` waits, for at most `retry_for`.
             timeout: Seconds of silence after which an attempt fails. A read of usage gets a minute more.
-            retry_for: Seconds for which a request is retried, or for which a flush waits for items that are kept.
+            retry_for: Seconds for which a read is retried, and for which a flush, `close` or the exit waits for items.
             strong: Whether reads also include what other clients have posted to other coordinators.
             ssl_context: For a private certificate authority or a client certificate.
-            spool: A folder that keeps items until they are delivered, through crashes and outages. Processes may
+            spool: A folder that keeps items until they are delivered, so that they survive a crash too. Processes may
                 share it. Reads are then strong.
             spool_max_bytes: The size of the spool at which `add` raises `SpoolError`.
-            keep_trying: Without a spool, whether items are retried for as long as the queue has space.
-            block: Without a spool, whether `add` waits while the queue is full, or raises `DeliveryError`.
+            keep_trying: Has no effect. Items are always retried.
+            block: Without a spool, whether `add` waits while the queue is full, or raises `DeliveryError` at once.
         """
         if not (batch_size >= 1 and max_pending >= 1 and timeout > 0 and max_age >= 0 and retry_for >= 0):
             raise ValueError("batch_size, max_pending and timeout must be positive, max_age and retry_for at least 0")
         if not spool_max_bytes >= 1:
             raise ValueError("spool_max_bytes must be positive")
         self._transport = Transport([url] if isinstance(url, str) else url, key, timeout, retry_for, ssl_context)
+        batching = Batching(batch_size, max_age, max_pending)
+        default = DefaultSpool(self._transport.urls, self._transport.credential)
         self._sender: Sender
         if spool is None:
-            self._sender = Queue(self._transport, batch_size, max_age, max_pending, keep_trying, block)
+            self._sender = Queue(self._transport, batching, default, block)
         else:
             files = Spool(spool, self._transport.urls, spool_max_bytes)
-            self._sender = SpoolSender(self._transport, batch_size, max_age, max_pending, files)
+            self._sender = SpoolSender(self._transport, batching, default, files)
         self._batch_size = batch_size
         # Another client of the spool may deliver our items, and then only it has their tokens.
         if strong or spool is not None:
             self._transport.session.fall_back()
+        _ending.begin()
         self._sender.resume()
+        self._sender.heir.resume()
+
+    def _reading_row(self, tenant: str, id: str, given: Amounts) -> Row:
+        row = reading_row(tenant, id, given)
+        if given.revision:
+            self._sender.notice_fork()
+            self._transport.conflicts.expect(line(row))
+        return row
 
     def _request(self, read: _reads.Read[T], session: Json, deadline: Deadline) -> Json:
         params = {**read.params, **session}
@@ -127,7 +139,8 @@ class _Base:
 
     def _void(self, rows: list[Row], path: str = "/voids") -> None:
         self._sender.check_open()
-        if failures := deliver(self._transport, rows, self._batch_size, void=path).failures():
+        refused, unsent, error = deliver(self._transport, rows, self._batch_size, void=path)
+        if failures := [failure(*it) for it in refused] + (fail(unsent, error) if error else []):
             raise DeliveryError(failures)
 
     def _tenant_route(self, tenant: Name, action: str = "") -> Route:
@@ -136,7 +149,7 @@ class _Base:
 
     def _discard_if_erased(self, tenant: str) -> bool:
         """Return whether no kept items can reach the name once it is reopened. Afterwards a sender might be faster."""
-        if not self._sender.keeps:
+        if not self._sender.keeps_items():
             return True
         try:
             answer = self._transport.request("GET", "/counts", "counts", params={"tenant": tenant})
@@ -166,7 +179,7 @@ def _reopened(answer: Json) -> bool:
 
 def _voids(tenant: Name, ids: Name | Iterable[Name]) -> list[Row]:
     name = text(tenant)
-    return [(name, id, None) for id in texts(ids)]
+    return [(name, VoidId(id), None) for id in texts(ids)]
 
 
 def _check_time(time: datetime) -> None:
@@ -191,6 +204,10 @@ def _bounded_tenant(tenant: Name) -> str:
 
 def _row(tenant: Name, id: Name, time: datetime | None) -> Row:
     if type(tenant) is not str or type(id) is not str:
+        if isinstance(id, VoidId):
+            raise ValueError(f"{id!r:.80} is from a void that failed; repeat the void, because adding would count it")
+        if isinstance(id, ReadingId) and (tenant, time) == (id.row[0], getattr(id.row[2], "time", None)):
+            return id.row
         tenant, id = text(tenant), text(id)
     if time is not None:
         _check_time(time)
@@ -219,24 +236,31 @@ class Client(_Base):
         """Queue an item, or with `time` an event. With a spool, it is in a file when this returns.
 
         Raises `DeliveryError`, with this item, if it is far too long, and `SpoolError` if the spool cannot take it.
-        Without a spool, it waits while the queue is full, and raises once `max_pending` failures are uncollected.
+        Without a spool, it also raises if the queue stays full, or once `max_pending` failures are uncollected.
         """
         row = _row(tenant, id, time)
-        while has_room := self._sender.offer(row):
-            self._sender.wait(has_room)
+        if not self._sender.offer(row):
+            self._sender.offer_when_room(row)
 
     def flush(self) -> None:
         """Wait until everything added so far is durable, or raise `DeliveryError` with what is not.
 
-        With a spool, that includes what other clients have left. Items that stay for a retry raise `KeptError`.
+        Items that stay for a retry raise `KeptError`, and readings that lost to another version `ConflictError`.
+        It also waits for what other clients have left in a spool.
         """
         self._sender.flush()
 
     def close(self) -> None:
-        """Settle this process's open reservations, flush, and close the connections."""
+        """Settle this process's open reservations, flush, and close the connections.
+
+        Items that are not delivered within `retry_for` stay in a spool, which the `KeptError` names.
+        """
         self._sender.close()
         settle_open(self._sender)
-        self.flush()
+        try:
+            self._sender.flush(is_last=True)
+        finally:
+            _ending.end()
 
     def void(self, tenant: Name, ids: Name | Iterable[Name]) -> None:
         """Take one id or many out of the count and every period, durably, even if they are added later.
@@ -252,8 +276,7 @@ class Client(_Base):
         headers = self._transport.session.headers()
         answer = self._transport.request("DELETE", path, "erased", params=names, headers=headers)
         self._accept_erasure(tenant, headers, answer)
-        if self._sender.keeps:
-            self._sender.discard(text(tenant))
+        self._sender.discard(text(tenant))
 
     def reopen(self, tenant: Name) -> bool:
         """Send what is queued, then give an erased name back, empty. That may take minutes; a cluster refuses it.
@@ -366,9 +389,9 @@ class Client(_Base):
         `ValueError` for an invalid value, dimension or revision.
         """
         tenant, id, _ = _row(tenant, id, time)
-        row = reading_row(tenant, id, amounts(values, time, dimensions, revision))
-        while has_room := self._sender.offer(row):
-            self._sender.wait(has_room)
+        row = self._reading_row(tenant, id, amounts(values, time, dimensions, revision))
+        if not self._sender.offer(row):
+            self._sender.offer_when_room(row)
 
     def spend(
         self,
@@ -402,6 +425,7 @@ class Client(_Base):
         """Spend an estimate when a `with` block begins, and bill what the block has noted, however it ends.
 
         Entering raises `LimitExceeded` for a refusal, and `SpendError` without a decision. Neither needs a void.
+        At a normal end, a reserved meter without a note keeps its estimate, and the block raises `RuntimeError`.
         Another thread may leave the block. For a stream, note the prompt as soon as the provider begins to answer,
         or a disconnect leaves the prompt unbilled.
 
@@ -411,7 +435,7 @@ class Client(_Base):
             dimensions: At most 7.
             deadline: Seconds to wait for a decision.
             fail_open: Whether to serve and bill without a decision, unless an attempt failed with a 4xx other than a
-                balance's 410, which the client follows. Needs a client with `spool` or `keep_trying`.
+                balance's 410, which the client follows.
         """
         name = _bounded_tenant(tenant)
         return Block(self._transport, self._sender, name, estimate, dimensions, limits, deadline, fail_open)
@@ -550,7 +574,7 @@ class Client(_Base):
     def _read(self, read: _reads.Read[T], deadline: Deadline, flush: bool) -> T:
         self._sender.check_open()
         if flush:
-            self._sender.flush(read.concerns, deadline)
+            self._sender.flush_for_read(read.concerns, deadline)
         params = self._transport.session.params()
         try:
             return read.accept(self._ask(read, params, deadline))
@@ -581,26 +605,31 @@ class AsyncClient(_Base):
         """Queue an item, or with `time` an event. With a spool, it is in a file when this returns.
 
         Raises `DeliveryError`, with this item, if it is far too long, and `SpoolError` if the spool cannot take it.
-        Without a spool, it waits while the queue is full, and raises once `max_pending` failures are uncollected.
+        Without a spool, it also raises if the queue stays full, or once `max_pending` failures are uncollected.
         """
         row = _row(tenant, id, time)
-        while has_room := self._sender.offer(row):
-            await self._sender.async_wait(has_room)
+        if not self._sender.offer(row):
+            await self._sender.aoffer_when_room(row)
 
     async def flush(self) -> None:
         """Wait until everything added so far is durable, or raise `DeliveryError` with what is not.
 
-        With a spool, that includes what other clients have left. Items that stay for a retry raise `KeptError`.
+        Items that stay for a retry raise `KeptError`, and readings that lost to another version `ConflictError`.
+        It also waits for what other clients have left in a spool.
         """
         await self._sender.aflush()
 
     async def aclose(self) -> None:
-        """Settle this process's open reservations, flush, and close the connections."""
+        """Settle this process's open reservations, flush, and close the connections.
+
+        Items that are not delivered within `retry_for` stay in a spool, which the `KeptError` names.
+        """
         self._sender.close()
         settle_open(self._sender)
         try:
-            await self.flush()
+            await self._sender.aflush(is_last=True)
         finally:
+            _ending.end()
             await self._transport.aclose()
 
     async def void(self, tenant: Name, ids: Name | Iterable[Name]) -> None:
@@ -617,8 +646,7 @@ class AsyncClient(_Base):
         headers = self._transport.session.headers()
         answer = await self._transport.arequest("DELETE", path, "erased", params=names, headers=headers)
         self._accept_erasure(tenant, headers, answer)
-        if self._sender.keeps:
-            await asyncio.to_thread(self._sender.discard, text(tenant))
+        await asyncio.to_thread(self._sender.discard, text(tenant))
 
     async def reopen(self, tenant: Name) -> bool:
         """Send what is queued, then give an erased name back, empty. That may take minutes; a cluster refuses it.
@@ -732,9 +760,9 @@ class AsyncClient(_Base):
         `ValueError` for an invalid value, dimension or revision.
         """
         tenant, id, _ = _row(tenant, id, time)
-        row = reading_row(tenant, id, amounts(values, time, dimensions, revision))
-        while has_room := self._sender.offer(row):
-            await self._sender.async_wait(has_room)
+        row = self._reading_row(tenant, id, amounts(values, time, dimensions, revision))
+        if not self._sender.offer(row):
+            await self._sender.aoffer_when_room(row)
 
     async def spend(
         self,
@@ -908,7 +936,7 @@ class AsyncClient(_Base):
 
     async def _flush_and_ask(self, read: _reads.Read[T], deadline: Deadline, flush: bool) -> T:
         if flush:
-            await self._sender.aflush(read.concerns, deadline)
+            await self._sender.aflush_for_read(read.concerns, deadline)
         params = self._transport.session.params()
         try:
             return read.accept(await self._ask(read, params, deadline))

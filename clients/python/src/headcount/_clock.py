@@ -8,7 +8,6 @@ from __future__ import annotations
 import time
 from datetime import datetime
 
-from ._delivery import EncodedReading, Row
 from ._times import instant
 from ._types import RequestError
 
@@ -21,9 +20,8 @@ AHEAD_TEXT = "ahead of the clock"
 UNIX_SECONDS_MAX = 10**11
 
 
-def is_service_behind(row: Row, error: RequestError) -> bool:
-    """Return whether the service calls an item ahead that is not so by this machine's clock."""
-    at = row[2].time if isinstance(row[2], EncodedReading) else row[2]
+def is_service_behind(at: datetime | str | None, error: RequestError) -> bool:
+    """Return whether the service calls a time ahead that is not so by this machine's clock."""
     is_called_ahead = AHEAD_TEXT in error.detail if error.code is None else error.code == AHEAD_CODE
     if at is None or not is_called_ahead:
         return False

@@ -8,14 +8,16 @@ from __future__ import annotations
 import contextlib
 import json
 import random
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from datetime import datetime
 from json.encoder import encode_basestring_ascii as quote
-from typing import NamedTuple, Optional, Union, cast
+from time import monotonic, sleep
+from typing import NamedTuple, Union, cast
 
+from ._clock import is_service_behind
 from ._readings import Amounts, Pairs
-from ._transport import Json, Transport, is_astray
-from ._types import Failure, Item, Reading, RequestError
+from ._transport import Doubt, Json, Transport, is_astray, iter_backoffs
+from ._types import Conflict, Failure, Item, Reading, RequestError
 
 # The default limit of nginx.
 BODY_BYTES_MAX = 1024 * 1024
@@ -41,9 +43,19 @@ class Result(NamedTuple):
     unsent: list[Row]
     error: RequestError | None = None
 
-    def failures(self) -> list[Failure]:
-        """Give up all that was not acknowledged."""
-        return [failure(*it) for it in self.refused] + (fail(self.unsent, self.error) if self.error else [])
+
+class ReadingId(str):
+    """The id in the `item` of a reading's failure. Given that item, `add` adds the reading, and not an event."""
+
+    row: Row
+
+
+class VoidId(str):
+    """The id in the `item` of a void's failure, which `add` refuses."""
+
+
+class _Unaccounted(RequestError):
+    """A receipt with wrong numbers. It comes from no firewall, so it says nothing about single items."""
 
 
 class Sieve:
@@ -56,7 +68,7 @@ class Sieve:
 
     def blames_items(self, error: RequestError) -> bool:
         """Return whether the response is a proxy's, although a post without items reaches the service."""
-        if not is_astray(error):
+        if not is_astray(error) or isinstance(error, _Unaccounted):
             return False
         self._is_open = self._is_open or any(map(self._reaches, ("/items", "/events")))
         return self._is_open
@@ -79,18 +91,13 @@ class Sieve:
 
 
 def deliver(
-    transport: Transport,
-    rows: list[Row],
-    size: int,
-    *,
-    void: str | None = None,
-    once: bool = False,
-    sieve: Sieve | None = None,
+    transport: Transport, rows: list[Row], size: int, *, void: str | None = None, sieve: Sieve | None = None
 ) -> Result:
     """Add items, or post them to the path `void`.
 
-    With `once`, the caller retries, so the first error that is no verdict on items ends the delivery.
+    With a sieve, the caller keeps and retries items, so the first error that is no verdict on them ends the delivery.
     """
+    once = sieve is not None
     dated = [row for row in rows if row[2] is not None]
     readings = [row for row in dated if type(row[2]) is EncodedReading]
     events = [row for row in dated if type(row[2]) is not EncodedReading] if readings else dated
@@ -127,23 +134,69 @@ def deliver(
     return Result(refused, [])
 
 
+def persist(
+    transport: Transport, rows: list[Row], size: int, until: float, on_retry: Callable[[], None] | None = None
+) -> Result:
+    """Add items from memory, and retry an outage until a time. It never raises, because callers wait for the items."""
+    refused: list[tuple[Row, RequestError]] = []
+    backoffs = iter_backoffs()
+    while True:
+        try:
+            result = _deliver_from_memory(transport, rows, size)
+        except Exception as unforeseen:
+            result = Result([], rows, RequestError(repr(unforeseen)))
+        refused, rows = refused + result.refused, result.unsent
+        resume_at = max(monotonic() + next(backoffs), transport.ready_at())
+        if not (result.error and result.error.retryable) or resume_at > until:
+            return Result(refused, rows, result.error)
+        if on_retry:
+            on_retry()
+        sleep(max(0, resume_at - monotonic()))
+
+
+def _deliver_from_memory(transport: Transport, rows: list[Row], size: int) -> Result:
+    """Unlike a spool, memory does not retry refused items. So a refusal must be about them, and not a passing one."""
+    refused, unsent, error = deliver(transport, rows, size, sieve=Sieve(transport))
+    if blamed := [row for row, cause in refused if is_astray(cause)]:
+        again = Result([], blamed, error) if error else deliver(transport, blamed, size, sieve=Sieve(transport))
+        refused = [it for it in refused if not is_astray(it[1])] + again.refused
+        unsent, error = again.unsent + unsent, again.error
+    if unrouted := [it for it in refused if it[1].status == 404 and not it[1].foreign]:
+        refused = [it for it in refused if it[1].status != 404 or it[1].foreign]
+        unsent, error = [row for row, _ in unrouted] + unsent, error or unrouted[0][1]
+    return Result(refused, unsent, error)
+
+
+def may_pass_later(row: Row, error: RequestError) -> bool:
+    """Return whether a refusal may end with a change of the key, a firewall or the service's clock."""
+    at = row[2].time if isinstance(row[2], EncodedReading) else row[2]
+    return error.status in (403, 404) or error.foreign or is_service_behind(at, error)
+
+
 def fail(rows: Iterable[Row], error: RequestError) -> list[Failure]:
     return [failure(row, error) for row in rows]
 
 
 def failure(row: Row, error: RequestError) -> Failure:
     tenant, id, rest = row
-    time = rest.time if isinstance(rest, EncodedReading) else rest
-    if isinstance(time, str):
+    if not isinstance(rest, EncodedReading):
+        return Failure(Item(tenant, id, None if rest is None else _time(rest)), error)
+    reading, marked = _reading(tenant, id, rest), ReadingId(id)
+    marked.row = (tenant, id, rest._replace(time=reading.time))
+    return Failure(Item(tenant, marked, reading.time), error, reading)
+
+
+def _reading(tenant: str, id: str, encoded: EncodedReading) -> Reading:
+    fields = json.loads(encoded.line)
+    return Reading(tenant, id, fields["values"], _time(encoded.time), fields["dimensions"], int(fields["revision"]))
+
+
+def _time(given: datetime | str) -> datetime:
+    if isinstance(given, str):
         # Node.js spools any text as a time. Dropping one that is none would make the event an item.
         with contextlib.suppress(ValueError):
-            time = datetime.fromisoformat(time.replace("Z", "+00:00"))
-    item = Item(tenant, id, cast(Optional[datetime], time))
-    if not isinstance(rest, EncodedReading):
-        return Failure(item, error)
-    fields = json.loads(rest.line)
-    reading = Reading(tenant, id, fields["values"], cast(datetime, time), fields["dimensions"], int(fields["revision"]))
-    return Failure(item, error, reading)
+            return datetime.fromisoformat(given.replace("Z", "+00:00"))
+    return cast(datetime, given)
 
 
 def line(row: Row) -> str:
@@ -173,8 +226,23 @@ def _object(pairs: Pairs) -> str:
 
 
 def _post(transport: Transport, batch: list[Row], void: str | None, once: bool) -> list[tuple[Row, RequestError]]:
-    request = post_request(transport, batch, void)
-    return accept_receipt(transport, batch, request, transport.request(**request, has_halves=len(batch) > 1, once=once))
+    request, doubt = post_request(transport, batch, void), Doubt()
+    try:
+        receipt = transport.request(**request, has_halves=len(batch) > 1, once=once, doubt=doubt)
+    finally:
+        if doubt.exists:
+            transport.conflicts.mark_sent(map(line, batch))
+    invalid = accept_receipt(transport, batch, request, receipt)
+    transport.conflicts.add(
+        [
+            Conflict(_reading(tenant, id, encoded), code)
+            for (tenant, id, encoded), code in ((batch[it["index"]], it["code"]) for it in receipt.get("conflicts", ()))
+            if isinstance(encoded, EncodedReading)
+            and (code == "conflicting" or transport.conflicts.is_fresh(encoded.line))
+        ]
+    )
+    transport.conflicts.mark_sent(map(line, batch))
+    return invalid
 
 
 def post_request(transport: Transport, batch: list[Row], void: str | None = None) -> Json:
@@ -196,15 +264,9 @@ def accept_receipt(
         transport.session.record(request["headers"], receipt)
     if warnings := receipt.get("warnings"):
         transport.warnings.warn("the service warns: " + "; ".join(map(str, warnings)))
-    if conflicting := receipt.get("conflicting"):
-        transport.conflict_warnings.warn(
-            f"the service warns: {conflicting} conflicting reading(s) repeated an id and revision with other values or "
-            "dimensions, and only one version counts; send a correction with a greater revision, and new usage with a "
-            "new id"
-        )
     invalid = {error["index"]: error for error in receipt.get("errors", ())}
     if receipt["accepted"] != len(batch) - len(invalid):
-        raise RequestError("the response does not account for every item; check the URL", 200, foreign=True)
+        raise _Unaccounted("the response does not account for every item; check the URL", 200, foreign=True)
     if type(batch[0][2]) is EncodedReading:
         transport.settlements.acknowledge(batch)
     return [(batch[n], RequestError(error["detail"], 422, code=error.get("code"))) for n, error in invalid.items()]

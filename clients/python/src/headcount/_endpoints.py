@@ -1,6 +1,6 @@
 """How each URL is reached: its credentials, and the proxy that the environment names for it.
 
-Invariant: a password is only in `Endpoint.auth`, so nothing that shows a URL shows it.
+Invariant: a password is only in `Endpoint.auth` and `Endpoint.userinfo`, so nothing that shows a URL shows it.
 """
 
 from __future__ import annotations
@@ -19,6 +19,8 @@ USAGE = "give at least one URL, each like http://localhost:3000; percent-encode 
 class Endpoint(NamedTuple):
     url: str
     auth: httpx.BasicAuth | None
+    # The user, a colon and the password, or nothing.
+    userinfo: str
     proxy: str | None
 
 
@@ -32,7 +34,9 @@ def parse(given: str) -> Endpoint:
     # A password with a raw `/`, `?` or `#` can pass for a port and a path.
     if url.scheme not in ("http", "https") or not url.host or re.search("[^/]@", bare):
         raise ValueError(USAGE)
-    return Endpoint(bare, httpx.BasicAuth(url.username, url.password) if url.userinfo else None, _proxy(url))
+    if not url.userinfo:
+        return Endpoint(bare, None, "", _proxy(url))
+    return Endpoint(bare, httpx.BasicAuth(url.username, url.password), f"{url.username}:{url.password}", _proxy(url))
 
 
 def _proxy(url: httpx.URL) -> str | None:

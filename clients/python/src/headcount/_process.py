@@ -15,7 +15,10 @@ import threading
 from collections.abc import Callable
 
 THREAD_NAME = "headcount"
+# Linux's PF_FORKNOEXEC, and the place of the flags among the fields that follow the name in /proc/PID/stat.
+FORKED_FLAG, FLAGS_FIELD = 0x40, 6
 
+_importer = os.getpid()
 # The running threads, each with the id of its process.
 _threads: dict[threading.Thread, int] = {}
 _fork_locks: dict[int, threading.RLock] = {}
@@ -58,6 +61,18 @@ def at_shutdown(hook: Callable[[], None]) -> None:
 
 def is_shutting_down() -> bool:
     return _is_shutting_down
+
+
+def is_forked() -> bool:
+    """Return whether this is the child of a fork, which usually ends with `os._exit`."""
+    if os.getpid() != _importer:
+        return True
+    # RQ imports a job's module only in the child.
+    try:
+        with open("/proc/self/stat", "rb") as stat:
+            return bool(int(stat.read().rpartition(b")")[2].split()[FLAGS_FIELD]) & FORKED_FLAG)
+    except (OSError, ValueError, IndexError):
+        return False
 
 
 def has_ended() -> bool:

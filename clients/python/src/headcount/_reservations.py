@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import atexit
 import contextlib
-import logging
 import os
 import threading
 import uuid
@@ -16,9 +15,9 @@ from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime, timezone
 from decimal import Context, Decimal
 
+from . import _sigterm
 from ._deadline import Deadline
 from ._delivery import Row, accept_receipt, post_request, reading_row
-from ._log import log
 from ._readings import DIMENSIONS_MAX, VALUE_CHARS_MAX, Amounts, amounts
 from ._sender import Sender
 from ._settlements import Settlement, could_fit
@@ -49,7 +48,8 @@ class Reservation:
         self._time = time
         self._dimensions = estimate.dimensions
         self._totals = {meter: Decimal(0) for meter, _ in estimate.values}
-        self._has_notes = self._is_settled = False
+        self._unnoted = dict(estimate.values)
+        self._settled: Settlement | None = None
         self._pid = os.getpid()
         # Reentrant, so that a signal handler can close the client.
         self._lock = threading.RLock()
@@ -77,26 +77,32 @@ class Reservation:
         if self._pid != os.getpid():
             raise RuntimeError("the reservation belongs to the parent process; note its amounts there")
         with self._lock:
-            if self._is_settled:
+            if self._settled:
                 raise RuntimeError("the reservation is settled; note amounts before its block or its client ends")
             if isinstance(values, Mapping) and all(it is None for it in values.values()):
                 return
             totals = dict(self._totals)
-            for meter, amount in amounts(values, self._time, None, 0).values:
+            noted = dict(amounts(values, self._time, None, 0).values)
+            for meter, amount in noted.items():
                 totals[meter] = EXACT.add(totals.get(meter, 0) if adds else 0, EXACT.create_decimal(amount))
             # Too many meters or too large a sum must fail here, and not lose the whole settlement.
             amounts(totals, self._time, None, 0)
-            self._totals, self._has_notes = totals, True
+            self._totals = totals
+            self._unnoted = {meter: it for meter, it in self._unnoted.items() if meter not in noted}
 
-    def _settlement(self, tenant: str, estimate: Amounts) -> Settlement:
+    def _settlement(self, tenant: str, estimate: Amounts, is_normal: bool) -> Settlement:
         """Take no more notes. Every call returns the same reading."""
         with self._lock:
-            self._is_settled = True
-        values = tuple((meter, str(total or 0)) for meter, total in self._totals.items())
-        # With dimensions, a call that used nothing would bill an active user.
-        dimensions = self._dimensions if any(it.copy_abs() > ZERO_MAX for it in self._totals.values()) else ()
-        used = Amounts(self._time, values, dimensions, SETTLEMENT_REVISION)
-        return Settlement(reading_row(tenant, self._id, used), self._time, estimate, used)
+            if not self._settled:
+                # The call was served, so a meter that was forgotten must not be free.
+                kept = {meter: EXACT.create_decimal(it) for meter, it in self._unnoted.items() if is_normal}
+                totals = {**self._totals, **kept}
+                values = tuple((meter, str(total or 0)) for meter, total in totals.items())
+                # With dimensions, a call that used nothing would bill an active user.
+                dimensions = self._dimensions if any(it.copy_abs() > ZERO_MAX for it in totals.values()) else ()
+                used = Amounts(self._time, values, dimensions, SETTLEMENT_REVISION)
+                self._settled = Settlement(reading_row(tenant, self._id, used), self._time, estimate, used)
+            return self._settled
 
 
 class _Posts:
@@ -154,8 +160,6 @@ class _Block:
         fail_open: bool,
     ) -> None:
         sender.check_open()
-        if fail_open and not sender.keeps:
-            raise ValueError("fail_open needs a client with spool or keep_trying, or an outage's calls are not billed")
         now = datetime.now(timezone.utc)
         # The service stores milliseconds.
         time = now.replace(microsecond=now.microsecond // 1000 * 1000)
@@ -179,6 +183,8 @@ class _Block:
             # Before the check, so that a concurrent close either finds this block or stops it.
             _open.add(self)
             self._sender.check_open()
+            if not _sigterm.cover():
+                _sigterm.halt_if_dying()
             try:
                 yield Deadline(self._deadline_s)
             except SpendError as error:
@@ -220,9 +226,12 @@ class _Block:
             raise SpendError(reason, self._call.time, False) from error
 
     def _end(self, is_normal: bool) -> None:
-        if _settle([self]) and is_normal and not self._call._has_notes:
-            what = f"the reservation {self._call.id} of {self._tenant!r:.80}"
-            log(logging.WARNING, f"{what} ended with nothing noted, and bills 0; call add or set inside its block")
+        if _settle([self], is_normal) and is_normal and self._call._unnoted:
+            raise RuntimeError(
+                f"the reservation {self._call.id} of {self._tenant!r:.80} ended without a note of "
+                f"{', '.join(map(repr, self._call._unnoted))}, so the estimate is billed; "
+                "note each reserved meter with add or set inside the block, as 0 if it was not used"
+            )
 
 
 class Block(_Block):
@@ -274,11 +283,11 @@ def _check_admitted(result: SpendResult) -> None:
         raise LimitExceeded(result.limits)
 
 
-def _settle(blocks: Iterable[_Block]) -> bool:
+def _settle(blocks: Iterable[_Block], is_normal: bool = False) -> bool:
     """Settle the blocks that are open in this process, and return whether there were any."""
     own = [it for it in blocks if it in _open and it._call._pid == os.getpid()]
     for block in own:
-        block._sender.queue_settlement(block._call._settlement(block._tenant, block._estimate))
+        block._sender.queue_settlement(block._call._settlement(block._tenant, block._estimate, is_normal))
         # Only now, or a concurrent close could flush too early. If both queue the reading, it counts once.
         _open.discard(block)
     for sender in {it._sender for it in own}:
@@ -289,6 +298,12 @@ def _settle(blocks: Iterable[_Block]) -> bool:
 def settle_open(sender: Sender | None = None) -> None:
     """Settle the reservations of one client, or of all clients."""
     _settle(it for it in _open.copy() if sender is None or it._sender is sender)
+
+
+def last_settlements(sender: Sender) -> list[Row]:
+    """Settle the reservations of one client without queueing the readings, because the process is being killed."""
+    own = [it for it in _open.copy() if it._sender is sender and it._call._pid == os.getpid()]
+    return [it._call._settlement(it._tenant, it._estimate, is_normal=False).row for it in own]
 
 
 _open: set[_Block] = set()

@@ -1,156 +1,122 @@
-"""The thread that delivers in rounds, and the calls that wait for it. Subclasses hold the items.
+"""What a client does with the items that it is given, and what it tells the caller about them.
 
-The thread runs only while there is work, and the exit waits for its last round. Every call first looks at the process
-id, because a host that forks in C runs none of Python's hooks.
+Subclasses hold the items, in memory or in a spool.
 
-Invariant: whoever holds the lock calls no `Thread`, logger or socket. A lock from before gevent's patching does not
-tell greenlets apart, so it is safe only because they never switch while it is held.
+Invariant: an item that is given up is logged, and raised by the next flush. If it may pass later, it stays in the
+default spool until then.
 """
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import logging
 import math
-import os
-import threading
 import time
-import weakref
-from abc import ABC, abstractmethod
-from collections.abc import Callable, Collection, Iterator, Sequence
-from concurrent.futures import Future
-from dataclasses import dataclass
+from abc import abstractmethod
+from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 
-from . import _process, _uwsgi
-from ._deadline import NO_DEADLINE, Deadline
-from ._delivery import Row, failure
+from ._deadline import Deadline
+from ._default_spool import DefaultSpool
+from ._delivery import Row, fail, failure, may_pass_later
+from ._heir import Heir
+from ._journal import Journal
 from ._log import Throttle, log
-from ._settlements import Settlement, Settlements
-from ._transport import Transport, iter_backoffs
-from ._types import DeliveryError, Failure, HeadcountError, KeptError, RequestError
+from ._pass import KEPT_LISTED_MAX
+from ._rescue import Rescue
+from ._rounds import NEVER, Condition, Outcome, Rounds
+from ._settlements import Settlement
+from ._transport import Transport
+from ._types import DeadlineError, DeliveryError, Failure, KeptError, RequestError, SpoolError
 
-# How soon a sender that waits notices that the program is ending.
-EXIT_POLL_S = 0.1
-# The most kept items that an error lists.
-KEPT_LISTED_MAX = 1000
 # A longer `max_age` counts as this, so that a round is always due at some time.
 AGE_MAX_S = 365 * 86400
 # Settlements cannot wait for space, so this many may stay in memory beyond a full queue or spool.
 OVERFLOW_SETTLEMENTS_MAX = 100_000
-NEVER = math.inf
 
-Condition = Callable[[], bool]
 # Whether a read depends on the items of a tenant.
 Concern = Callable[[str], bool]
 
 
-class Outcome(NamedTuple):
-    """What a round has left."""
-
-    # What ended the round early.
-    error: HeadcountError | None = None
-    # Some of the items that are kept, and a sentence on where and why.
-    kept: Sequence[Failure] = ()
-    note: str = ""
-    # The tenants whose items were refused and are kept.
-    refused: Collection[str] = ()
-    # When the next round is due, if nothing is added.
-    due: float = NEVER
+class Batching(NamedTuple):
+    batch_size: int
+    max_age: float
+    max_pending: int
 
 
-@dataclass
-class _Flush:
-    # The first round that has all of its items.
-    round: int
-    deadline: float
-    outcome: Outcome | None = None
+class _Report(NamedTuple):
+    """What a flush has collected."""
+
+    given_up: list[Failure]
+    # The items that `close` has left in the default spool.
+    handed_over: Outcome | None
 
 
-class Sender(ABC):
-    # Whether items outlast `retry_for`.
-    keeps = False
-
-    def __init__(self, transport: Transport, batch_size: int, max_age: float, max_pending: int) -> None:
-        self._transport = transport
-        self.batch_size = min(batch_size, max_pending)
-        self._max_age = min(max_age, AGE_MAX_S)
-        self._max_pending = max_pending
-        self._closed = False
-        self.reset()
-        self._pid = os.getpid()
-        _senders.add(self)
+class Sender(Rounds):
+    def __init__(self, transport: Transport, batching: Batching, default: DefaultSpool, folder: str | None) -> None:
+        self.batch_size = min(batching.batch_size, batching.max_pending)
+        self._max_age = min(batching.max_age, AGE_MAX_S)
+        self._max_pending = batching.max_pending
+        self._default = default
+        self.heir = Heir(transport, self.batch_size, default, folder)
+        # For the items that wait in memory, and for those in `_refused`.
+        self._journal = Journal(default)
+        self._refused_journal = Journal(default, is_refused=True)
+        super().__init__(transport)
 
     def reset(self) -> None:
-        """Start empty. After a fork the parent delivers what was queued, and may have held the lock."""
-        self._transport.session.reset_lock()
-        self._transport.settlements = Settlements()
-        # Reentrant, so that a signal handler can flush.
-        self._lock = threading.RLock()
-        self._changed = threading.Condition(self._lock)
-        self._thread: int | None = None
-        self._is_exiting = False
-        # The next round begins when it is due, but not before the pause after an error is over.
-        self._due: float = NEVER
-        self._paused_until = 0.0
-        self._backoffs = iter_backoffs()
-        self._rounds_begun = self._rounds_ended = 0
-        self._round_end = _promise()
-        self._flushes: list[_Flush] = []
+        super().reset()
+        self._journal.release()
+        self._refused_journal.release()
         self._failures: list[Failure] = []
-        self._last_report: DeliveryError | None = None
-        self._kept_log = Throttle()
-
-    def notice_fork(self) -> None:
-        if self._pid == os.getpid():
-            return
-        with _process.fork_lock():
-            if self._pid == os.getpid():
-                return
-            self.reset()
-            # Last, because other threads then go on without the lock.
-            self._pid = os.getpid()
-        if _uwsgi.IS_HOST:
-            self.resume()
-
-    def resume(self) -> None:
-        """Deliver what another process has left to this one."""
-        self.notice_fork()
-        if self._has_leftovers():
-            with self._lock:
-                self._due = 0
-                self._changed.notify_all()
-            if self._thread is None:
-                self._start()
+        # The items of `_failures` that may pass later.
+        self._refused: list[Row] = []
+        self._handed_over: Outcome | None = None
+        self._last_report: _Report | None = None
+        self._retry_end = NEVER
+        self._spool_log = Throttle()
 
     @abstractmethod
-    def offer(self, row: Row) -> Condition | None:
-        """Take an item, or return what to wait for before offering it again."""
+    def offer(self, row: Row) -> bool:
+        """Take an item, or return False if it must wait for room."""
 
     @abstractmethod
     def wake(self) -> None:
         """Make sure that the items taken so far get their round."""
 
     @abstractmethod
+    def save(self) -> None:
+        """Make the items taken so far survive the process, or log why not."""
+
+    @abstractmethod
+    def rescue(self, settlements: list[Row]) -> Rescue:
+        """Prepare the delivery of all items and these settlements, without waiting for a lock."""
+
+    @abstractmethod
     def _store_settlement(self, row: Row) -> bool:
         """Return False if there is no space even for a settlement."""
 
     @abstractmethod
-    def discard(self, tenant: str) -> None:
-        """Forget the kept items of a tenant that is erased."""
+    def _has_items(self) -> bool:
+        """Return whether items may be waiting."""
 
     @abstractmethod
-    def _has_leftovers(self) -> bool:
-        """Return whether items wait that no `add` of this process has scheduled."""
+    def _discard(self, tenant: str) -> None:
+        """Forget a tenant's waiting items."""
 
-    @abstractmethod
-    def _needs_round(self) -> bool:
-        """Return whether a flush needs more than the round that is running. The lock is held."""
+    def _waits_for_room(self, row: Row) -> Iterator[tuple[Condition, Deadline]]:
+        """Yield what to wait for, until the item is taken. Raise if it is not."""
+        yield from ()
 
-    @abstractmethod
-    def _take(self) -> Callable[[], Outcome]:
-        """Begin a round, and return its work, which must not raise. The lock is held."""
+    def offer_when_room(self, row: Row) -> None:
+        for is_over, deadline in self._waits_for_room(row):
+            with contextlib.suppress(DeadlineError):
+                self.wait(is_over, deadline)
+
+    async def aoffer_when_room(self, row: Row) -> None:
+        for is_over, deadline in self._waits_for_room(row):
+            with contextlib.suppress(DeadlineError):
+                await deadline.bound(self.async_wait(is_over, deadline))
 
     def queue_settlement(self, settlement: Settlement) -> None:
         """Take a settlement without waiting or raising, even if the client is full or closed. Call `wake` next."""
@@ -161,49 +127,50 @@ class Sender(ABC):
             error = RequestError("not sent, because too many settlements are undelivered")
             self._give_up([failure(settlement.row, error)], self._max_pending)
 
-    def wait(self, is_over: Condition, deadline: Deadline = NO_DEADLINE) -> None:
-        while True:
-            with self._lock:
-                if self._thread == threading.get_ident() and not is_over():
-                    raise RuntimeError("a log handler cannot wait for the client whose line it handles")
-                self._changed.wait_for(lambda: is_over() or self._lacks_thread(), deadline.cap())
-                if is_over():
-                    return
-            if self._lacks_thread():
-                self._start(deadline)
+    def keeps_items(self) -> bool:
+        return self._has_items() or bool(self._refused) or self.heir.has_items()
 
-    async def async_wait(self, is_over: Condition, deadline: Deadline = NO_DEADLINE) -> None:
-        while True:
-            with self._lock:
-                if is_over():
-                    return
-                round_end = None if self._lacks_thread() else self._round_end
-            if round_end:
-                await asyncio.wrap_future(round_end)
-            else:
-                deadline.cap()
-                self._start(deadline)
+    def discard(self, tenant: str) -> None:
+        """Forget the kept items of a tenant that is erased."""
+        self._discard(tenant)
+        with self._lock:
+            self._refused = [row for row in self._refused if row[0] != tenant]
+            try:
+                self._refused_journal.replace(self._refused)
+            except SpoolError:
+                self._refused_journal.clear()
+        self.heir.discard(tenant)
 
-    def drain(self, deadline: Deadline = NO_DEADLINE) -> Outcome | None:
-        """Wait until everything added so far has been tried, and leave the failures to a flush."""
-        with self._hurrying() as flush:
-            self.wait(lambda: flush.outcome is not None, deadline)
-        return flush.outcome
-
-    async def adrain(self, deadline: Deadline = NO_DEADLINE) -> Outcome | None:
-        with self._hurrying() as flush:
-            await self.async_wait(lambda: flush.outcome is not None, deadline)
-        return flush.outcome
-
-    def flush(self, concerns: Concern | None = None, deadline: Deadline = NO_DEADLINE) -> None:
+    def flush(self, is_last: bool = False) -> None:
         self.notice_fork()
+        known, end = self._last_report, time.monotonic() + self._transport.retry_for
+        left = self.drain()
+        if self._is_through(left):
+            self.heir.drain(retry_for=end - time.monotonic())
+        self._report_all(known, left, is_last)
+
+    async def aflush(self, is_last: bool = False) -> None:
+        self.notice_fork()
+        known, end = self._last_report, time.monotonic() + self._transport.retry_for
+        left = await self.adrain()
+        if self._is_through(left):
+            await self.heir.adrain(retry_for=end - time.monotonic())
+        self._report_all(known, left, is_last)
+
+    def flush_for_read(self, concerns: Concern, deadline: Deadline) -> None:
+        """A backlog of other clients must not use up a deadline, or delay every read."""
         known = self._last_report
         self._report(known, self.drain(deadline), concerns)
+        if not deadline.is_set:
+            self.heir.notice_fork()
+            self.heir.wait(self.heir.is_past_first_round)
 
-    async def aflush(self, concerns: Concern | None = None, deadline: Deadline = NO_DEADLINE) -> None:
-        self.notice_fork()
+    async def aflush_for_read(self, concerns: Concern, deadline: Deadline) -> None:
         known = self._last_report
         self._report(known, await self.adrain(deadline), concerns)
+        if not deadline.is_set:
+            self.heir.notice_fork()
+            await self.heir.async_wait(self.heir.is_past_first_round)
 
     def check_open(self) -> None:
         self.notice_fork()
@@ -211,163 +178,106 @@ class Sender(ABC):
             raise RuntimeError("the client is closed")
 
     def close(self) -> None:
-        """Take no more items. The connections close after the last round."""
         self.notice_fork()
-        with self._lock:
-            self._closed = True
-        self._close_if_idle()
+        self._last_retry()
+        super().close()
+        self.heir.close()
 
-    def _close_if_idle(self) -> None:
-        with self._lock:
-            pools = self._transport.detach() if self._closed and self._thread is None else []
-        for pool in pools:
-            pool.close()
+    def is_finished(self) -> bool:
+        return self._closed and self._thread is None and self._due == NEVER
+
+    def _is_through(self, left: Outcome | None) -> bool:
+        """Return whether the service takes items, so that inherited ones are worth waiting for."""
+        return not (self._handed_over or (left and left.error))
+
+    def _last_retry(self) -> float:
+        """Return until when items are retried, now that the client or the process ends."""
+        self._retry_end = min(self._retry_end, time.monotonic() + self._transport.retry_for)
+        return self._retry_end
 
     def _schedule(self, waiting: int) -> None:
         """Make a round due for this many items. The lock is held."""
-        if waiting == 1 or waiting == self.batch_size:
-            self._due = 0 if waiting == self.batch_size else min(self._due, time.monotonic() + self._max_age)
+        if waiting >= self.batch_size:
+            due = 0.0
+        elif self._due == NEVER or waiting == 1:
+            due = time.monotonic() + self._max_age
+        else:
+            return
+        if due < self._due:
+            self._due = due
             self._changed.notify_all()
 
-    @contextlib.contextmanager
-    def _hurrying(self) -> Iterator[_Flush]:
-        with self._lock:
-            flush = _Flush(self._rounds_begun, time.monotonic() + self._transport.retry_for)
-            if self._needs_round():
-                flush.round += 1
-                self._due = 0
-                self._changed.notify_all()
-            if flush.round > self._rounds_ended:
-                self._flushes.append(flush)
-            else:
-                flush.outcome = Outcome()
-        try:
-            yield flush
-        finally:
-            # Callers that have left must neither pile up during an outage, nor hold up the exit.
-            if flush.outcome is None:
-                with self._lock:
-                    self._flushes = [it for it in self._flushes if it is not flush]
-
-    def _give_up(self, failures: list[Failure], listed_max: float = math.inf) -> None:
+    def _give_up(self, failures: list[Failure], listed_max: float = math.inf, refused: Sequence[Row] = ()) -> None:
         """Hand items to the next flush. They are logged too, because there may never be one."""
-        if failures:
-            self._transport.settlements.give_up(failures)
-            log(logging.ERROR, DeliveryError(failures), failures=failures)
+        if not failures:
+            return
+        self._transport.settlements.give_up(failures)
+        log(logging.ERROR, DeliveryError(failures), failures=failures)
+        try:
             with self._lock:
                 if len(self._failures) < listed_max:
                     self._failures += failures
+                    self._refused += refused
+                    self._refused_journal.extend(refused)
+        except SpoolError as error:
+            self._spool_log.warn(f"refused items are lost unless a flush collects them: {error}")
 
-    def _report(self, known: DeliveryError | None, left: Outcome | None, concerns: Concern | None = None) -> None:
+    def _take_verdicts(self, verdicts: list[tuple[Row, RequestError]], listed_max: float = math.inf) -> None:
+        """Give up items from memory that were refused one by one."""
+        refused = [row for row, error in verdicts if may_pass_later(row, error)]
+        self._give_up([failure(*it) for it in verdicts], listed_max, refused)
+
+    def _hand_over(self, rows: list[Row], error: RequestError) -> None:
+        """Leave items from memory to the next client. If that fails, the caller gets them back."""
+        try:
+            with self._lock:
+                self._journal.replace(rows)
+        except SpoolError as cause:
+            log(logging.ERROR, f"{len(rows)} item(s) are lost, because they cannot be spooled: {cause}")
+            self._give_up(fail(rows, error))
+        else:
+            self._journal.sync()
+            failures, note = fail(rows[:KEPT_LISTED_MAX], error), self._journal.note(len(rows), error)
+            log(logging.WARNING, note)
+            self._handed_over = Outcome(error, failures, note)
+        self._journal.release()
+
+    def _collect(self) -> _Report:
+        """The lock is held."""
+        handed_over = self._handed_over
+        # A closed client cannot take refused items again, so they stay in the spool.
+        if self._closed and self._refused_journal.has_files():
+            error = next(it.error for it in self._failures if it.item[:2] == self._refused[0][:2])
+            note = self._refused_journal.note(len(self._refused), error)
+            earlier = handed_over or Outcome(error)
+            handed_over = earlier._replace(note=f"{earlier.note}. {note}" if handed_over else note)
+            self._refused_journal.release()
+        self._refused_journal.clear()
+        report = _Report(self._failures, handed_over)
+        self._failures, self._refused, self._handed_over = [], [], None
+        return report
+
+    def _report(self, known: _Report | None, left: Outcome | None, concerns: Concern | None = None) -> None:
         with self._lock:
-            if self._failures:
-                self._last_report, self._failures = DeliveryError(self._failures), []
+            if self._failures or self._handed_over:
+                self._last_report = self._collect()
             # Also if a concurrent call has collected the failures: they may be this caller's.
-            given_up = self._last_report.failures if self._last_report and self._last_report is not known else []
+            report = self._last_report if self._last_report is not known else None
+        given_up = report.given_up if report else []
+        left = (report and report.handed_over) or left
         if left and (left.error or any(concerns is None or concerns(tenant) for tenant in left.refused)):
-            note = f"{left.note}. Given up: {DeliveryError(given_up)}" if given_up else left.note
+            note = f"{left.note}. Refused: {DeliveryError(given_up)}" if given_up else left.note
             raise KeptError([*given_up, *left.kept], note) from left.error
         if given_up:
             raise DeliveryError(given_up)
 
-    def _lacks_thread(self) -> bool:
-        return self._thread is None and self._due < NEVER
-
-    def _start(self, waiter: Deadline | None = None) -> None:
-        """Get a round going. A caller that waits for it gives its deadline."""
-        is_hurried = waiter is not None and waiter.is_set
-        if _will_fork() and not is_hurried:
-            if waiter is not None:
-                self._send(is_borrowed=True)
-            return
-        # In a handler of `atexit` nobody would wait for a thread, and newer versions of Python refuse to start one.
-        if is_hurried or (threading.current_thread().is_alive() and not _process.has_ended()):
-            with contextlib.suppress(RuntimeError):
-                _process.start(self._send)
-                return
-        self._is_exiting = True
-        self._send(is_borrowed=True)
-
-    def _send(self, is_borrowed: bool = False) -> None:
-        # Only the thread claims its role, so an interrupt in `_start` leaves neither two senders nor none.
-        with self._lock:
-            if not self._lacks_thread():
-                return
-            self._thread = threading.get_ident()
-        # With gevent this thread is a greenlet, which a child inherits. It must leave the child's state alone.
-        pid = os.getpid()
-        while work := self._begin_round(pid, is_borrowed):
-            outcome = work()
-            if os.getpid() != pid:
-                return
-            if outcome.note:
-                self._kept_log.warn(outcome.note)
-            if not self._end_round(outcome):
-                self._close_if_idle()
-                return
-
-    def _begin_round(self, pid: int, is_borrowed: bool) -> Callable[[], Outcome] | None:
-        while True:
-            # Outside the lock, because gevent switches greenlets in `is_alive`.
-            is_exiting = (is_borrowed and not _will_fork()) or _process.has_ended()
-            if os.getpid() != pid:
-                return None
-            with self._lock:
-                self._is_exiting = is_exiting
-                wait = max(self._due, self._paused_until) - time.monotonic()
-                if wait <= 0 or (is_exiting and not self._flushes):
-                    self._due = NEVER
-                    self._rounds_begun += 1
-                    return self._take()
-                self._changed.wait(min(wait, EXIT_POLL_S))
-
-    def _end_round(self, outcome: Outcome) -> bool:
-        """Wake those who wait, and return whether this thread goes on."""
-        with self._lock:
-            self._rounds_ended += 1
-            if outcome.error:
-                self._paused_until = max(time.monotonic() + next(self._backoffs), self._transport.ready_at())
-            else:
-                self._paused_until, self._backoffs = 0, iter_backoffs()
-            may_pass = isinstance(outcome.error, RequestError) and outcome.error.retryable
-            for flush in self._flushes:
-                if flush.round <= self._rounds_ended and not (may_pass and self._paused_until <= flush.deadline):
-                    flush.outcome = outcome
-            self._flushes = [flush for flush in self._flushes if flush.outcome is None]
-            self._due = 0 if self._flushes else min(self._due, outcome.due)
-            # Daemon threads that keep calling must not keep this one, and so the process, alive. They send themselves.
-            if self._due == NEVER or self._is_exiting or _will_fork():
-                self._thread = None
-            self._changed.notify_all()
-            self._round_end.set_result(None)
-            self._round_end = _promise()
-            return self._thread is not None
-
-
-def _will_fork() -> bool:
-    return _uwsgi.will_fork() and not _process.is_shutting_down()
-
-
-def _promise() -> Future[None]:
-    """Return a future that one cancelled waiter cannot cancel for the others."""
-    future: Future[None] = Future()
-    future.set_running_or_notify_cancel()
-    return future
-
-
-def _after_fork() -> None:
-    for sender in _senders:
-        sender.notice_fork()
-
-
-def _resume_all() -> None:
-    for sender in list(_senders):
-        sender.resume()
-
-
-_senders: weakref.WeakSet[Sender] = weakref.WeakSet()
-if _uwsgi.IS_HOST:
-    _uwsgi.at_worker_start(_resume_all)
-    _process.at_shutdown(_resume_all)
-elif hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_after_fork)
+    def _report_all(self, known: _Report | None, left: Outcome | None, is_last: bool) -> None:
+        """Undelivered items come first. Conflicts wait for the next flush, or without one become the cause."""
+        try:
+            self._report(known, left)
+        except DeliveryError as error:
+            if is_last and (conflicts := self._transport.conflicts.collect()):
+                conflicts.__context__, error.__cause__ = error.__cause__, conflicts
+            raise
+        if conflicts := self._transport.conflicts.collect():
+            raise conflicts

@@ -4,7 +4,7 @@ All append to one open file. Whoever delivers renames it first, which seals it, 
 counts only if the file still has its name after the write, and is repeated otherwise.
 
 Invariant: so the reader of a sealed file sees every record that counts, and may delete the file once those are settled.
-Nothing depends on whether another process is alive.
+Nothing depends on whether another process is alive, except that a journal's files are left to their writer.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ import logging
 import os
 import re
 import stat
+import sys
 import time
 import weakref
 from collections.abc import Iterator
@@ -25,6 +26,9 @@ from . import _records
 from ._delivery import EncodedReading, Row
 from ._log import log
 from ._types import SpoolError
+
+if sys.platform != "win32":
+    import fcntl
 
 VERSION = 1
 MANIFEST = "spool.json"
@@ -53,7 +57,7 @@ class Content(NamedTuple):
     size: int = 0
 
 
-class _OpenFile:
+class OpenFile:
     """It closes with its last reference, so no thread or signal handler can close it under another."""
 
     def __init__(self, path: str) -> None:
@@ -84,7 +88,7 @@ class Spool:
         if re.match(r"[A-Za-z][A-Za-z0-9+.-]+:/", os.fspath(folder)):
             raise SpoolError("spool must name a folder on this machine, not a URL")
         if os.name != "posix":
-            raise SpoolError("a spool needs a POSIX system, which can rename open files; use keep_trying instead")
+            raise SpoolError("a spool needs a POSIX system, which can rename open files; leave out the option")
         self.folder = os.path.abspath(folder)
         self._urls = sorted(set(urls))
         self._bytes_max = bytes_max
@@ -97,7 +101,7 @@ class Spool:
         """Become another client, as after a fork."""
         self._owner = os.urandom(8).hex()
         self._serials = itertools.count()
-        self._files: dict[Kind, _OpenFile] = {}
+        self._files: dict[Kind, OpenFile] = {}
 
     def bind(self) -> None:
         """Create the spool if it is missing. Raise unless it has this version and these URLs."""
@@ -113,7 +117,7 @@ class Spool:
 
     def add(self, row: Row) -> None:
         record = _records.encode(row)
-        kind: Kind = "readings" if type(row[2]) is EncodedReading else "items"
+        kind = kind_of(row)
         try:
             file = self._files.get(kind)
             if file and file.size + len(record) <= file.size_max and file.append(record):
@@ -126,14 +130,34 @@ class Spool:
             raise self._explain(error) from error
         raise self._contended()
 
+    def hold(self, kind: Kind, records: bytes) -> OpenFile:
+        """Write a file that other clients leave alone for as long as it is open, although its name is a sealed one."""
+        if sum(status.st_size for _, status in self._statuses()) + len(records) > self._bytes_max:
+            raise SpoolError(f"the spool {self.folder} is full at {self._bytes_max} bytes")
+        for _ in range(RACES_MAX):
+            file = OpenFile(temporary := self._path(self._new_name("temporary")))
+            try:
+                # Without locks, other clients deliver these items too.
+                with contextlib.suppress(OSError):
+                    fcntl.flock(file.fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                # After a short write, the second one raises the cause.
+                if file.append(records) or file.append(records):
+                    file.path = self._path(self._new_name(kind))
+                    with contextlib.suppress(FileNotFoundError):
+                        os.rename(temporary, file.path)
+                        return file
+            finally:
+                _remove(temporary)
+        raise self._contended()
+
     def set_aside(self, kind: Kind, rows: list[Row]) -> None:
         """Append refused items to a file of their own, durably."""
         records = b"".join(map(_records.encode, rows))
         for _ in range(RACES_MAX):
-            file = _OpenFile(self._path(f"{kind}.open"))
+            file = OpenFile(self._path(f"{kind}.open"))
             if file.append(records):
                 os.fsync(file.fd)
-                _sync(self.folder)
+                sync_path(self.folder)
                 if file.size >= FILE_BYTES_MAX:
                     self.seal(kind)
                 return
@@ -151,19 +175,27 @@ class Spool:
         self._files = {}
 
     def sealed(self, kind: Kind, claim_s: float = 0) -> list[str]:
-        """List the sealed files, without those that other clients have named in the last `claim_s` seconds."""
+        """List the sealed files, without those that other clients hold, or have named in the last `claim_s` s."""
         now = time.time()
-        return [
+        names = [
             name[0]
             for name in self._names()
             if name[1] == kind and name[2] and (name[3] == self._owner or abs(now - int(name[2]) / 1000) >= claim_s)
         ]
+        return [name for name in names if not self._is_held(name)]
+
+    def has_items(self) -> bool:
+        """Return whether any file has records, apart from those that other clients hold."""
+        return any(not self._is_held(name) for name, _ in self.ages())
 
     def ages(self) -> list[tuple[str, float]]:
         """List the files that have records, with the seconds since their last write. The oldest is first."""
         now = time.time()
         files = [(name, now - it.st_mtime) for name, it in self._statuses() if it.st_size]
         return sorted((it for it in files if not it[0].startswith("temporary")), key=lambda it: -it[1])
+
+    def has_held(self) -> bool:
+        return any(self._is_held(name) for name, _ in self.ages())
 
     def has_refused(self) -> bool:
         return any(name[1] in REFUSED.values() for name in self._names())
@@ -210,7 +242,7 @@ class Spool:
                 if not any(self._try_to_discard(name, tenant) for _ in range(RACES_MAX)):
                     raise self._contended()
         self.sweep(0)
-        _sync(self.folder)
+        sync_path(self.folder)
 
     def sweep(self, age_s: float = TEMPORARY_AGE_MAX_S) -> None:
         """Delete temporary files. Their items are still in the files that they were to replace."""
@@ -223,9 +255,9 @@ class Spool:
         files = {(name, status.st_ino, status.st_size) for name, status in self._statuses()}
         for name, _, _ in files - self._synced:
             with contextlib.suppress(FileNotFoundError):
-                _sync(self._path(name))
+                sync_path(self._path(name))
         if files != self._synced:
-            _sync(self.folder)
+            sync_path(self.folder)
         self._synced = files
 
     @contextlib.contextmanager
@@ -251,14 +283,14 @@ class Spool:
             # Unlike a rename, a link lets the first of several creators win.
             with contextlib.suppress(FileExistsError, FileNotFoundError):
                 os.link(temporary, self._path(MANIFEST))
-        _sync(self.folder)
+        sync_path(self.folder)
 
-    def _open(self, kind: Kind, record: bytes) -> _OpenFile:
+    def _open(self, kind: Kind, record: bytes) -> OpenFile:
         self.bind()
-        file = _OpenFile(self._path(f"{kind}.open"))
+        file = OpenFile(self._path(f"{kind}.open"))
         if file.size >= FILE_BYTES_MAX:
             self.seal(kind)
-            file = _OpenFile(file.path)
+            file = OpenFile(file.path)
         room = self._bytes_max - sum(status.st_size for _, status in self._statuses() if status.st_ino != file.inode)
         file.size_max = min(room, FILE_BYTES_MAX)
         if file.size + len(record) > room:
@@ -286,6 +318,14 @@ class Spool:
         finally:
             _remove(path)
 
+    def _is_held(self, name: str) -> bool:
+        try:
+            with open(self._path(name), "rb", buffering=0) as file:
+                fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        except OSError as error:
+            return isinstance(error, BlockingIOError)
+        return False
+
     def _names(self) -> list[re.Match[str]]:
         return [match for name in os.listdir(self.folder) if (match := FILE_NAME.fullmatch(name))]
 
@@ -299,6 +339,10 @@ class Spool:
 
     def _path(self, name: str) -> str:
         return os.path.join(self.folder, name)
+
+
+def kind_of(row: Row) -> Kind:
+    return "readings" if type(row[2]) is EncodedReading else "items"
 
 
 def read_urls(folder: str) -> list[str]:
@@ -325,7 +369,7 @@ def _remove(path: str) -> None:
         os.unlink(path)
 
 
-def _sync(path: str) -> None:
+def sync_path(path: str) -> None:
     fd = os.open(path, os.O_RDONLY)
     try:
         os.fsync(fd)

@@ -1,46 +1,45 @@
 """The rounds of a client with a spool.
 
-Invariant: an item leaves the spool only if the service has acknowledged it or has called it invalid, and no wrong
-clock explains that. Each attempt reads the files again, so what an erasure has discarded is not retried from memory.
+Invariant: only settlements wait in memory, and only while the spool cannot take them.
 """
 
 from __future__ import annotations
 
 import contextlib
+import logging
 import os
-import random
 import time
 from collections.abc import Callable
 
-from ._clock import is_service_behind
-from ._delivery import Result, Row, Sieve, deliver, failure
-from ._sender import KEPT_LISTED_MAX, NEVER, OVERFLOW_SETTLEMENTS_MAX, Outcome, Sender
+from . import _sigterm
+from ._default_spool import DefaultSpool
+from ._delivery import Row, persist
+from ._log import log
+from ._pass import REFUSED_RETRY_S, Pass
+from ._rescue import Rescue
+from ._rounds import NEVER, Outcome
+from ._sender import OVERFLOW_SETTLEMENTS_MAX, Batching, Sender
 from ._settlements import Settlement
-from ._spool import CLAIM_S, REFUSED, Content, Kind, Spool
-from ._transport import Transport
-from ._types import Failure, HeadcountError, RequestError, SpoolError
-
-# How often refused items are tried again, unless somebody flushes.
-REFUSED_RETRY_S = 60
+from ._spool import CLAIM_S, REFUSED, Spool
+from ._transport import Transport, iter_backoffs
+from ._types import DeliveryError, Failure, HeadcountError, RequestError, SpoolError
 
 
 class SpoolSender(Sender):
-    keeps = True
-
-    def __init__(self, transport: Transport, batch_size: int, max_age: float, max_pending: int, spool: Spool) -> None:
+    def __init__(self, transport: Transport, batching: Batching, default: DefaultSpool, spool: Spool) -> None:
         self._spool = spool
-        super().__init__(transport, batch_size, max_age, max_pending)
+        super().__init__(transport, batching, default, spool.folder)
 
     def reset(self) -> None:
         super().reset()
         self._spool.reset()
         self._added = 0
-        # Settlements that the spool could not take. Each stays here until it is acknowledged or given up.
+        # Settlements that the spool could not take. The journal has a copy, if the default spool has space.
         self._overflow: set[Row] = set()
         self._refused_due = 0.0
         self._is_recovering = False
 
-    def offer(self, row: Row) -> None:
+    def offer(self, row: Row) -> bool:
         if self._closed or self._pid != os.getpid():
             self.check_open()
         self._spool.add(row)
@@ -48,30 +47,65 @@ class SpoolSender(Sender):
             self._added += 1
             self._schedule(self._added)
         self.wake()
+        return True
 
     def wake(self) -> None:
+        if not (_sigterm.is_covered or _sigterm.cover()):
+            _sigterm.halt_if_dying()
         # At exit the caller would do the sending, and must not wait for an outage with each item.
         if self._thread is None and not (self._is_exiting and self._paused_until and not self._overflow):
             self._start()
 
+    def save(self) -> None:
+        """Every item is written as it is taken."""
+
+    def rescue(self, settlements: list[Row]) -> Rescue:
+        rows = list(self._overflow)
+        for row in settlements:
+            try:
+                self._spool.add(row)
+            except SpoolError:
+                rows.append(row)
+        rescue = Rescue(self._transport, self.batch_size, self._default, rows, self._journal)
+        if settlements or not self.is_finished():
+            rescue.deliver_spool, rescue.sync_spool = self._deliver_until, self._spool.sync
+        return rescue
+
     def _store_settlement(self, row: Row) -> bool:
-        overflow = []
         try:
             self._spool.add(row)
         except SpoolError as error:
-            self._kept_log.warn(f"settlements wait in memory, where a crash loses them: {error}")
-            overflow.append(row)
-        with self._lock:
-            if len(self._overflow) + len(overflow) > OVERFLOW_SETTLEMENTS_MAX:
+            if not self._store_overflow(row, error):
                 return False
-            self._overflow.update(overflow)
+        with self._lock:
             self._added += 1
             self._schedule(self._added)
-            return True
+        return True
 
-    def discard(self, tenant: str) -> None:
+    def _store_overflow(self, row: Row, cause: SpoolError) -> bool:
+        try:
+            with self._lock:
+                if len(self._overflow) >= OVERFLOW_SETTLEMENTS_MAX:
+                    return False
+                self._overflow.add(row)
+                self._journal.add(row)
+        except SpoolError as error:
+            self._spool_log.warn(f"settlements wait in memory, where a crash loses them: {cause}; {error}")
+        return True
+
+    def _keep_overflow(self, keeps: Callable[[Row], bool]) -> None:
         with self._lock:
-            self._overflow = {row for row in self._overflow.copy() if row[0] != tenant}
+            self._overflow = set(filter(keeps, self._overflow.copy()))
+            try:
+                self._journal.replace(list(self._overflow))
+            except SpoolError:
+                self._journal.clear()
+
+    def _has_items(self) -> bool:
+        return True
+
+    def _discard(self, tenant: str) -> None:
+        self._keep_overflow(lambda row: row[0] != tenant)
         with self._spool.explained():
             self._spool.discard(tenant)
 
@@ -98,20 +132,15 @@ class SpoolSender(Sender):
         self, overflow: list[Row], settlements: list[Settlement], claim_s: float, with_refused: bool
     ) -> Outcome:
         spool = self._spool
-        this = _Round(spool, self._post, lambda failures: self._give_up(failures, self._max_pending))
+        this = Pass(spool, self._transport, self.batch_size, lambda it: self._give_up(it, self._max_pending))
         error: HeadcountError | None = None
         due = 0.0
         try:
             self._send_overflow(overflow)
+            this.run(claim_s, with_refused)
+            if with_refused:
+                self._refused_due = time.monotonic() + REFUSED_RETRY_S
             with spool.explained():
-                spool.bind()
-                spool.sweep()
-                for kind in REFUSED:
-                    this.send_added(kind, claim_s)
-                if with_refused:
-                    for kind in REFUSED.values():
-                        this.send_refused(kind)
-                    self._refused_due = time.monotonic() + REFUSED_RETRY_S
                 due = self._refused_due if spool.has_refused() else NEVER
                 # Their client may die before it has delivered them.
                 if any(map(spool.sealed, REFUSED)):
@@ -131,114 +160,38 @@ class SpoolSender(Sender):
             except OSError as cause:
                 note += f". They may not survive a power failure: {cause}"
         elif this.refused:
-            note = (
-                f"items of {len(this.refused)} tenant(s) are refused, but kept in the spool {spool.folder} and retried "
-                f"(deleting its files refused.* gives them up): {next(iter(this.refused.values()))}"
-            )
+            note = this.refusal_note()
         is_last = self._closed and not self._overflow
         return Outcome(error, list(this.kept.values()), note, this.refused, NEVER if is_last else due)
 
     def _send_overflow(self, rows: list[Row]) -> None:
-        """Raise if settlements stay for a retry. The sieve keeps a firewall's refusal from blocking the spool."""
-        # Memory does not outlast `close` or the exit, so their round retries for `retry_for` and then gives up.
-        once = not (self._closed or self._is_exiting)
-        try:
-            result = deliver(self._transport, rows, self.batch_size, once=once, sieve=Sieve(self._transport))
-        except Exception as unforeseen:  # The last round must end, whatever went wrong.
-            result = Result([], rows, RequestError(repr(unforeseen)))
-        done = set(rows).difference(result.unsent if once else ())
-        with self._lock:
-            self._overflow -= done
-        self._give_up([failure(*it) for it in result.refused] if once else result.failures(), self._max_pending)
-        if once and result.error:
-            raise result.error
-
-    def _post(self, rows: list[Row]) -> Result:
-        return deliver(self._transport, rows, self.batch_size, once=True, sieve=Sieve(self._transport))
-
-
-class _Round:
-    """One pass over the files. It raises the first error that is no verdict on items."""
-
-    def __init__(
-        self, spool: Spool, post: Callable[[list[Row]], Result], give_up: Callable[[list[Failure]], None]
-    ) -> None:
-        self._spool = spool
-        self._post = post
-        self._give_up = give_up
-        self._pid = os.getpid()
-        self._tried: set[str] = set()
-        self.kept: dict[Row, Failure] = {}
-        self.refused: dict[str, RequestError] = {}
-
-    def send_added(self, kind: Kind, claim_s: float) -> None:
-        # The open file comes last, so that it fills up during an outage.
-        self._send_sealed(kind, claim_s)
-        self._spool.seal(kind)
-        self._send_sealed(kind, claim_s)
-
-    def send_refused(self, kind: Kind) -> None:
-        # Sealing the open file at every retry would leave ever more small ones.
-        rows = self._spool.read(f"{kind}.open").rows
-        again, _, result = self._try(rows)
-        if result.error:
-            raise result.error
-        # A full disk leaves it without a whole record.
-        if len(again) < len(rows) or not rows:
-            self._spool.seal(kind)
-        self._send_sealed(kind, 0)
-
-    def _send_sealed(self, kind: Kind, claim_s: float) -> None:
-        names = [name for name in self._spool.sealed(kind, claim_s) if name not in self._tried]
-        self._tried.update(names)
-        # Clients that work off one backlog should seldom meet at a file.
-        random.SystemRandom().shuffle(names)
-        for name in names:
-            self._send_file(kind, name)
-
-    def _send_file(self, kind: Kind, name: str) -> None:
-        content = self._spool.read(name)
-        refused, invalid, result = self._try(content.rows)
-        try:
-            self._settle(kind, content, refused, result.unsent)
-        except OSError:
-            # A full disk must not keep the other files from being delivered, which is what frees space.
-            if not (refused or result.error):
-                raise
-            if kind in REFUSED and not result.error:
-                self._spool.set_aside_whole(REFUSED[kind], name)
-        self._give_up(invalid)
-        if result.error:
-            raise result.error
-
-    def _settle(self, kind: Kind, content: Content, refused: list[Row], rest: list[Row]) -> None:
-        if refused and kind in REFUSED and self._spool.is_current(content):
-            self._spool.set_aside(REFUSED[kind], refused)
-        else:
-            rest = rest + refused
-        if not rest or len(rest) < len(content.rows):
-            self._spool.reduce(content, rest)
-
-    def _try(self, rows: list[Row]) -> tuple[list[Row], list[Failure], Result]:
-        """Post items. Return those that are refused but may pass later, the invalid ones, and the result."""
-        # A proxy's 403 is about one item, not about its tenant.
-        forbidden = {tenant: it for tenant, it in self.refused.items() if it.status == 403 and not it.foreign}
-        result = self._post([row for row in rows if row[0] not in forbidden])
-        if os.getpid() != self._pid:
+        """Raise if settlements stay for a retry."""
+        if not rows:
+            return
+        pid, is_last = os.getpid(), self._closed or self._is_exiting
+        result = persist(self._transport, rows, self.batch_size, self._last_retry() if is_last else 0)
+        if os.getpid() != pid:
             raise SpoolError("this round is the parent's")
-        refused, invalid = [], []
-        for row, error in result.refused + [(row, forbidden[row[0]]) for row in rows if row[0] in forbidden]:
-            if error.status in (403, 404) or error.foreign or is_service_behind(row, error):
-                refused.append(row)
-                self.refused[row[0]] = error
-                self._list(row, error)
-            else:
-                invalid.append(failure(row, error))
-        if result.error:
-            for row in result.unsent[:KEPT_LISTED_MAX]:
-                self._list(row, result.error)
-        return refused, invalid, result
+        self._take_verdicts(result.refused, self._max_pending)
+        if done := set(rows).difference(result.unsent):
+            self._keep_overflow(lambda row: row not in done)
+        if result.error and is_last:
+            left = set(self._overflow)
+            self._hand_over(list(left), result.error)
+            self._keep_overflow(lambda row: row not in left)
+        elif result.error:
+            raise result.error
 
-    def _list(self, row: Row, error: RequestError) -> None:
-        if len(self.kept) < KEPT_LISTED_MAX:
-            self.kept[row] = failure(row, error)
+    def _deliver_until(self, transport: Transport, until: float) -> None:
+        def log_invalid(failures: list[Failure]) -> None:
+            if failures:
+                log(logging.ERROR, DeliveryError(failures), failures=failures)
+
+        for backoff in iter_backoffs():
+            try:
+                return Pass(self._spool, transport, self.batch_size, log_invalid).run(with_refused=False)
+            except HeadcountError as error:
+                resume_at = max(time.monotonic() + backoff, transport.ready_at())
+                if not (isinstance(error, RequestError) and error.retryable) or resume_at > until:
+                    return log(logging.WARNING, f"items are kept in the spool {self._spool.folder}: {error}")
+            time.sleep(max(0, resume_at - time.monotonic()))

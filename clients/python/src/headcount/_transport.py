@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import codecs
 import contextlib
+import copy
 import os
 import random
 import re
@@ -22,6 +23,7 @@ from typing import Any, TypeVar
 import httpx
 
 from . import _addresses, _endpoints
+from ._conflicts import Conflicts
 from ._deadline import NO_DEADLINE, Deadline
 from ._log import Throttle
 from ._pool import AsyncPool, Pool
@@ -101,12 +103,14 @@ class Transport:
         if not (key.isascii() and key.isprintable()):
             raise ValueError("the API key has characters that no key has")
         self.urls = [endpoint.url for endpoint in self._endpoints]
+        by_url = sorted(self._endpoints, key=lambda it: it.url)
+        # What tells this client's items from those of another key.
+        self.credential = key or next((it.userinfo for it in by_url if it.userinfo), "")
         self.timeout = timeout
         self.retry_for = retry_for
         self.session = Session()
-        self.settlements = Settlements()
+        self.reset()
         self.warnings = Throttle()
-        self.conflict_warnings = Throttle()
         self.fail_open_warnings = Throttle()
         self._headers = {"Authorization": f"Bearer {key}"} if key else {}
         self._is_tls_given = tls is not None
@@ -121,6 +125,21 @@ class Transport:
         self._async_pools: dict[asyncio.AbstractEventLoop, list[httpx.AsyncClient]] = {}
         # The first pool and this codec import modules. If the thread did that during a fork, the child would hang.
         codecs.lookup("idna")
+
+    def reset(self) -> None:
+        """Forget what is undelivered, as after a fork."""
+        self.session.reset_lock()
+        self.settlements = Settlements()
+        self.conflicts = Conflicts()
+
+    def sibling(self) -> Transport:
+        """Return a transport to the same service that shares no lock, connection or pause with this one."""
+        other = copy.copy(self)
+        other.session = Session()
+        other.reset()
+        other._pauses = [(0, None)] * len(self.urls)
+        other._pools, other._async_pools = {}, {}
+        return other
 
     def request(
         self,

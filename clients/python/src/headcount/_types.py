@@ -12,6 +12,11 @@ from uuid import UUID
 from ._periods import zone
 
 EXPIRED = "urn:headcount:problem:expired"
+CONFLICT_CAUSES = {
+    "conflicting": "that revision has other values or dimensions, and only one version counts",
+    "outranked": "it is outranked by a greater revision, and does not count",
+    "voided": "the id is voided, so no revision counts",
+}
 
 # A tenant or an id. An integer, also one of NumPy, stands for its digits, and a UUID for its `str`.
 Name = Union[str, SupportsIndex, UUID]
@@ -20,6 +25,7 @@ Measure = Literal["distinct", "new"]
 MeterMeasure = Literal["sum", "count", "max", "latest", "distinct", "digest"]
 TotalMeasure = Literal["sum", "count"]
 LimitMeasure = Literal["sum", "count", "distinct"]
+ConflictCode = Literal["conflicting", "outranked", "voided"]
 Order = Literal["asc", "desc"]
 # A float stands for its `repr`, the shortest decimal that reads back as it.
 Amount = Union[Decimal, SupportsIndex, float, str]
@@ -54,8 +60,20 @@ class Failure:
 
     item: Item
     error: RequestError
-    # The reading, if it is one. Add that again, and not `item`, which would be an event.
+    # The reading, if it is one. `add(*item)` adds it again too.
     reading: Reading | None = None
+
+
+@dataclass(frozen=True)
+class Conflict:
+    """A reading that lost to another version of its id, or may do so.
+
+    `conflicting`: the id has other values or dimensions under the same revision, and only one version counts.
+    `outranked` and `voided`: a correction came after a greater revision, or after a void.
+    """
+
+    reading: Reading
+    code: ConflictCode
 
 
 @dataclass(frozen=True)
@@ -262,8 +280,8 @@ class Limit:
 
         Readings of this meter must expire only with `headcount expire --carry`.
 
-        A purchase would lift a `daily` or `monthly` cap on this meter. Put the cap on a second meter that purchases
-        leave out, and give both meters the same amount in each spend, estimate and note.
+        The service refuses a `daily` or `monthly` cap on this meter, which a purchase would lift. Put the cap on a
+        second meter that purchases leave out, and give both meters the same amount in each spend, estimate and note.
         """
         return BalanceLimit(meter, 0, where=where)
 
@@ -404,7 +422,7 @@ class DeliveryError(HeadcountError):
 
 
 class KeptError(DeliveryError):
-    """Items are not delivered yet, but the client keeps them and goes on trying. Do not add them again.
+    """Items are not delivered yet, but kept: the client goes on trying, or after `close` the next client does.
 
     `failures` has the items that were given up meanwhile, if any, and then some of the kept ones.
     """
@@ -416,6 +434,26 @@ class KeptError(DeliveryError):
 
     def __str__(self) -> str:
         return self.detail
+
+
+class ConflictError(HeadcountError):
+    """Readings were delivered, but lost to another version of their id. Adding them again changes nothing.
+
+    `conflicts` has the first 1,000 since the last such error.
+    """
+
+    def __init__(self, conflicts: list[Conflict]) -> None:
+        super().__init__(conflicts)
+        self.conflicts = conflicts
+
+    def __str__(self) -> str:
+        first = "".join(
+            f", first {it.reading.id!r:.80} of {it.reading.tenant!r:.80} with revision {it.reading.revision}: "
+            + CONFLICT_CAUSES.get(it.code, it.code)
+            for it in self.conflicts[:1]
+        )
+        remedy = "send a correction with a greater revision, and new usage with a new id"
+        return f"{len(self.conflicts)} reading(s) conflict with what is stored{first}; {remedy}"
 
 
 class SpoolError(HeadcountError):
