@@ -109,7 +109,6 @@ def test_typescript_refuses_input_that_would_mean_something_else(script: Script)
         }
         assert.throws(() => new Client(url, "key"), TypeError);
         await assert.rejects(client.tenants({ prefx: "b" }).next(), /"prefix"/);
-        await assert.rejects(client.count("a", { from: time }), /all time/);
         await assert.rejects(client.count("a", { deadline: 1 }), /"deadlineMs"/);
         await assert.rejects(client.usage("a", { from: time, stepp: "day" }), { status: 400 });
         const configured = new Client(url, { url, port: 1, pool: 2, clock: 3, path: "/", keepTrying: true });

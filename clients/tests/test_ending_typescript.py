@@ -172,9 +172,10 @@ def test_typescript_leaves_the_process_to_its_handler(host: Host, method: str, i
     assert sum(len(seen.body.splitlines()) for seen in host.proxy.seen) == 6, "no copy is posted"
 
 
-def test_typescript_loses_nothing_whatever_a_handler_does(host: Host) -> None:
+@pytest.mark.parametrize("before", ["", "await client.flush();"])
+def test_typescript_loses_nothing_whatever_a_handler_does(host: Host, before: str) -> None:
     handler = 'process.once("SIGTERM", () => { client.add("a", "late"); raise("SIGKILL"); });'
-    host.run(f"const client = start(); await fill(client); {handler} stay(); raise();", -signal.SIGKILL)
+    host.run(f"const client = start(); await fill(client); {before} {handler} stay(); raise();", -signal.SIGKILL)
     assert host.count_after_restart() == 4
 
 
@@ -205,6 +206,9 @@ def test_typescript_holds_no_listener_when_it_is_idle(host: Host) -> None:
         await until(() => listeners() === 0);
         await fill(client);
         await client.flush();
+        process.on("SIGTERM", stay);
+        await until(() => listeners() === 2);
+        process.off("SIGTERM", stay);
         raise();
         for (;;);
         """,

@@ -8,7 +8,7 @@ import { Deadline } from "./deadline.js";
 import { deliver, failuresOf } from "./delivery.js";
 import { DeliveryError, HeadcountError, InexactError, RequestError } from "./errors.js";
 import { joined, select, totalOf, type Page, type TotalAnswer } from "./meters.js";
-import { checkClientOptions, checkSpelling, checkTimeless, LIST_OPTIONS } from "./options.js";
+import { checkClientOptions, checkReadOptions, checkSpelling, LIST_OPTIONS } from "./options.js";
 import { Queue } from "./queue.js";
 import { amountsOf, decimal, name as meterName } from "./readings.js";
 import { Reservations } from "./reservations.js";
@@ -284,7 +284,7 @@ export class Client {
     options?: OptionsOrExtra<Extra, Erased>,
   ): Promise<number> {
     const { path, query } = route("/items/{tenant}/count", "/counts", { tenant: encodable(tenant) });
-    const call = beginTimeless(is(tenant), options);
+    const call = beginChecked(is(tenant), options);
     const answer = await this.#read<TenantCount & { counts?: TenantCount[] }>(path, query, call);
     return exact(answer, (answer.counts?.[0] ?? answer).count);
   }
@@ -298,7 +298,7 @@ export class Client {
     if (names.length === 0) return [];
     this.#checkOpen();
     const asked = new Set(names);
-    const { concerns, deadline, flush } = beginTimeless((tenant) => asked.has(tenant), options);
+    const { concerns, deadline, flush } = beginChecked((tenant) => asked.has(tenant), options);
     if (flush) await this.#sender.flushForRead(concerns, deadline);
     const parts: Answer<{ counts: TenantCount[] }>[] = [];
     for (const query of countQueries(names)) parts.push(await this.#readFlushed("/counts", query, deadline));
@@ -314,7 +314,7 @@ export class Client {
   ): Promise<Lookup> {
     const names = { tenant: encodable(tenant), id: encodable(id) };
     const { path, query } = route("/items/{tenant}/ids/{id}", "/tenant/item", names);
-    const answer = await this.#read<Lookup>(path, query, beginTimeless(is(tenant), options));
+    const answer = await this.#read<Lookup>(path, query, beginChecked(is(tenant), options));
     return exact(answer, answer);
   }
 
@@ -336,7 +336,7 @@ export class Client {
 
   /** Iterates over the tenants in byte order, reading page by page. */
   async *tenants({ prefix, pageSize, ...options }: Paging & ReadOptions = {}): AsyncGenerator<TenantCount, void> {
-    checkTimeless(options, LIST_OPTIONS);
+    checkReadOptions(options, LIST_OPTIONS);
     yield* this.#tenantRows("/tenants", toQuery({ prefix, limit: pageSize }), options, (row: TenantCount) => row);
   }
 
@@ -364,7 +364,7 @@ export class Client {
   ): Promise<ReadingLookup> {
     const names = { tenant: encodable(tenant), id: encodable(id) };
     const { path, query } = route("/items/{tenant}/readings/{id}", "/tenant/reading", names);
-    const answer = await this.#read<ReadingLookup>(path, query, beginTimeless(is(tenant), options));
+    const answer = await this.#read<ReadingLookup>(path, query, beginChecked(is(tenant), options));
     return exact(answer, answer);
   }
 
@@ -388,7 +388,7 @@ export class Client {
 
   /** Returns the time before which readings have expired, in RFC 3339, or undefined if none have. */
   async horizon(options?: ReadOptions): Promise<string | undefined> {
-    const call = beginTimeless(() => false, options);
+    const call = beginChecked(() => false, options);
     try {
       const answer = await this.#read<{ expired_before: string | null }>("/expire", new URLSearchParams(), call);
       return exact(answer, answer.expired_before ?? undefined);
@@ -405,7 +405,7 @@ export class Client {
     options?: OptionsOrExtra<Extra, Erased>,
   ): Promise<MeterNames[]> {
     const { path, query } = route("/items/{tenant}/meters", "/tenant/meters", { tenant: encodable(tenant) });
-    const call = beginTimeless(is(tenant), options);
+    const call = beginChecked(is(tenant), options);
     const answer = await this.#read<{ meters: MeterNames[]; truncated?: boolean }>(path, query, call);
     return exact({ exact: answer.exact && !answer.truncated }, answer.meters);
   }
@@ -557,8 +557,8 @@ function begin(concerns: Concern, options?: ReadOptions): Call {
 }
 
 /** For the reads that pass no options on to the service, which refuses unknown ones. */
-function beginTimeless(concerns: Concern, options?: ReadOptions): Call {
-  checkTimeless(options);
+function beginChecked(concerns: Concern, options?: ReadOptions): Call {
+  checkReadOptions(options);
   return begin(concerns, options);
 }
 

@@ -7,7 +7,7 @@ import timers from "timers";
 import threads from "worker_threads";
 
 import { POSIX_PROCESS, PROCESS } from "./runtime.js";
-import { isInit, Signal, STOP_SIGNALS } from "./signals.js";
+import { Signal, STOP_SIGNALS } from "./signals.js";
 
 /** How long a fatal signal is put off. Docker kills after 10 s. */
 const GRACE_MS = 5000;
@@ -51,23 +51,18 @@ class Ending {
 
   constructor(process: NodeProcess | undefined) {
     if (!process) return;
+    // A worker thread gets no signals. A listener that is added during the event `exit` is not called.
+    this.isExposed = !threads.isMainThread || process._exiting === true;
+    const names = this.isExposed || !POSIX_PROCESS ? [] : (Object.keys(STOP_SIGNALS) as (keyof typeof STOP_SIGNALS)[]);
+    const events = { fatal: this.#beginGrace.bind(this), survived: this.#expose.bind(this) };
     try {
       process.on("beforeExit", this.#beforeExit.bind(this));
       process.prependListener("exit", this.#end.bind(this));
+      this.#signals = names.map((name) => new Signal(process, name, events));
     } catch {
       // A sandbox may forbid listeners.
       this.isExposed = true;
-      return;
     }
-    // A worker thread gets no signals. A listener that is added during the event `exit` is not called.
-    this.isExposed = !threads.isMainThread || process._exiting === true;
-    if (this.isExposed || !POSIX_PROCESS) return;
-    const events = { fatal: this.#beginGrace.bind(this), survived: this.#expose.bind(this) };
-    const names = Object.keys(STOP_SIGNALS) as (keyof typeof STOP_SIGNALS)[];
-    const signals = names.map((name) => new Signal(process, name, events));
-    // There listeners change nothing, and even an idle client must learn that SIGKILL will follow.
-    if (isInit(process)) for (const signal of signals) signal.listen();
-    else this.#signals = signals;
   }
 
   /** Whether a signal has killed the process, except for the grace. */
@@ -91,11 +86,7 @@ class Ending {
     this.#work.add(work);
     if (this.#isListening || this.#signals.length === 0) return;
     this.#isListening = true;
-    try {
-      for (const signal of this.#signals) signal.listen();
-    } catch {
-      this.#expose();
-    }
+    for (const signal of this.#signals) signal.isNeeded = true;
   }
 
   release(work: Work): void {
@@ -116,7 +107,7 @@ class Ending {
     }
     if (!this.#isIdle()) return;
     this.#isListening = false;
-    for (const signal of this.#signals) signal.stopListening();
+    for (const signal of this.#signals) signal.isNeeded = false;
   }
 
   #isIdle(): boolean {

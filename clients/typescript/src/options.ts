@@ -1,6 +1,6 @@
 // Refuses a mistyped option in an object that may also have unrelated fields, such as a program's whole configuration.
 //
-// Invariant: a field is refused only if its name resembles an option's, or if it asks for what the call cannot do.
+// Invariant: a field is refused only if its name resembles an option's.
 
 import type { ClientOptions, Paging, ReadOptions } from "./types.js";
 
@@ -18,35 +18,27 @@ const CLIENT_OPTIONS = Object.keys({
   keepTrying: 0,
   block: 0,
 } satisfies Record<keyof ClientOptions, 0>);
-export const READ_OPTIONS: readonly (keyof ReadOptions)[] = ["deadlineMs", "flush"];
+const READ_OPTIONS: readonly (keyof ReadOptions)[] = ["deadlineMs", "flush"];
 export const LIST_OPTIONS: readonly (keyof (Paging & ReadOptions))[] = [...READ_OPTIONS, "prefix", "pageSize"];
 /** What people put around an option's name, as in `apiKey`, `spoolDir` and `timeout` for `timeoutMs`. */
 const AFFIXES = /^(?:api|tenant)|(?:ms|seconds|dir|directory|folder|path|reads)$/g;
-/** The parameters by which other reads select a part of a tenant's items. */
-const SELECTORS = ["from", "to", "where"];
 
 export function checkClientOptions(given: ClientOptions): void {
   if (typeof given !== "object") throw new TypeError("the options of a client must be an object, such as { key }");
   checkSpelling(given, CLIENT_OPTIONS);
 }
 
-/** Checks the options of a read without a period. As a callback, such a read gets arbitrary arguments. */
-export function checkTimeless(given: unknown, known: readonly string[] = READ_OPTIONS): void {
-  if (typeof given !== "object" || given === null || Object.getPrototypeOf(given) !== Object.prototype) return;
-  checkSpelling(given, known);
-  const selector = fieldsOf(given).find((field) => SELECTORS.includes(field));
-  if (selector) throw new TypeError(`this read covers all time and takes no "${selector}"; use usage() or meter()`);
+/** As a callback, a read gets arbitrary arguments, of which only plain objects can be options. */
+export function checkReadOptions(given: unknown, known: readonly string[] = READ_OPTIONS): void {
+  if (given instanceof Object && Object.getPrototypeOf(given) === Object.prototype) checkSpelling(given, known);
 }
 
 export function checkSpelling(given: object, known: readonly string[]): void {
-  for (const field of fieldsOf(given)) {
-    const meant = known.includes(field) ? undefined : known.find((name) => isNear(stem(field), stem(name)));
+  for (const [field, value] of Object.entries(given)) {
+    if (value === undefined || known.includes(field)) continue;
+    const meant = known.find((name) => isNear(stem(field), stem(name)));
     if (meant) throw new TypeError(`there is no option "${field}"; did you mean "${meant}"?`);
   }
-}
-
-function fieldsOf(given: object): string[] {
-  return Object.entries(given).flatMap(([field, value]) => (value === undefined ? [] : [field]));
 }
 
 function stem(name: string): string {

@@ -1,6 +1,6 @@
 // Catches a signal that would kill the process, and stays out of the way of the program's own handlers.
 //
-// Invariant: a handler of the program never finds this listener beside it, and runs as if there were none.
+// Invariant: this listener is gone when a handler of the program runs, and puts off a death only while it is needed.
 
 /** What `Signal` reports. */
 export interface SignalEvents {
@@ -14,49 +14,63 @@ export interface SignalEvents {
 export const STOP_SIGNALS = { SIGINT: 2, SIGTERM: 15 };
 
 export class Signal {
-  #state: "off" | "listening" | "survived" = "off";
+  #isNeeded = false;
+  #hasSurvived = false;
 
   constructor(
     private readonly process: NodeProcess,
     private readonly name: keyof typeof STOP_SIGNALS,
     private readonly events: SignalEvents,
-  ) {}
-
-  listen(): void {
-    if (this.#state !== "off") return;
-    this.process.on("newListener", this.#stayFirst);
-    this.process.prependListener(this.name, this.#receive);
-    this.#state = "listening";
+  ) {
+    // The event comes before the listener is added, and a signal comes only after the microtasks.
+    process.on("newListener", (event, listener) => {
+      if (event === name && listener !== this.#receive) queueMicrotask(this.#update.bind(this));
+    });
+    process.on("removeListener", (event, listener) => {
+      if (event !== name) return;
+      // `removeAllListeners` takes this one too. After another's, the program may raise the signal next.
+      if (listener === this.#receive) queueMicrotask(this.#update.bind(this));
+      else if (!this.#isWanted()) process.off(name, this.#receive);
+    });
+    this.#update();
   }
 
-  stopListening(): void {
-    if (this.#state !== "listening") return;
-    this.#state = "off";
-    this.process.off("newListener", this.#stayFirst);
-    this.process.off(this.name, this.#receive);
+  /** Whether to listen even if that puts off the death of the process. */
+  set isNeeded(isNeeded: boolean) {
+    this.#isNeeded = isNeeded;
+    this.#update();
+  }
+
+  /** Where the signal would not kill, a listener changes nothing, and even an idle client must learn of the signal. */
+  #isWanted(): boolean {
+    return !this.#hasSurvived && (this.#isNeeded || !this.#wouldKill());
+  }
+
+  /** The kernel discards a signal for which the first process of a container has no handler. */
+  #wouldKill(): boolean {
+    return this.process.pid !== 1 && this.process.listeners(this.name).every((it) => it === this.#receive);
   }
 
   /** A listener of `once` is gone when it has run, so only the first listener can tell whether it is alone. */
-  readonly #stayFirst = (event: unknown, listener: unknown): void => {
-    if (event !== this.name || listener === this.#receive) return;
-    queueMicrotask(() => {
-      if (this.#state !== "listening" || this.process.listeners(this.name)[0] === this.#receive) return;
-      this.process.off(this.name, this.#receive);
-      this.process.prependListener(this.name, this.#receive);
-    });
-  };
+  #update(): void {
+    const { process, name } = this;
+    const isWanted = this.#isWanted();
+    if (isWanted && process.listeners(name)[0] === this.#receive) return;
+    process.off(name, this.#receive);
+    if (isWanted) process.prependListener(name, this.#receive);
+  }
 
   readonly #receive = (_: unknown, number: unknown): void => {
     const { process } = this;
-    // `process.emit` kills nothing. Only Node.js itself is known to pass the number with a real signal.
-    if (number === undefined && !("deno" in process.versions || "bun" in process.versions)) return;
-    if (process.listeners(this.name).length === 1 && !isInit(process)) {
-      this.events.fatal(this.#killer(process.kill.bind(process)));
+    if (this.#wouldKill()) {
+      // `process.emit` kills nothing. Only Node.js itself is known to pass the number with a real signal.
+      const isReal = number !== undefined || "deno" in process.versions || "bun" in process.versions;
+      if (isReal) this.events.fatal(this.#killer(process.kill.bind(process)));
       return;
     }
-    this.stopListening();
-    this.#state = "survived";
-    if (!isInit(process)) this.#watchForRaise();
+    this.#hasSurvived = true;
+    this.#update();
+    this.#watchForRaise();
     this.events.survived();
   };
 
@@ -69,7 +83,7 @@ export class Signal {
     const kill = process.kill.bind(process);
     process.kill = (pid, signal) => {
       const isThis = pid === process.pid && ((signal ?? "SIGTERM") === name || signal === STOP_SIGNALS[name]);
-      if (!isThis || process.listeners(name).length > 0) return kill(pid, signal);
+      if (!isThis || !this.#wouldKill()) return kill(pid, signal);
       this.events.fatal(this.#killer(kill));
       return true;
     };
@@ -81,9 +95,4 @@ export class Signal {
       kill(this.process.pid, this.name);
     };
   }
-}
-
-/** The kernel discards a signal for which the first process of a container has no handler. */
-export function isInit(process: NodeProcess): boolean {
-  return process.pid === 1;
 }
