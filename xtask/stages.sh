@@ -63,6 +63,9 @@ RISKS='risks:: partitions::risk_4'
 
 LOST_NODE='spend_lock::spends_resume_while_a_broker_node_stays_down'
 
+# These need the program of an earlier release, so they are ignored unless a stage names them.
+UPGRADE='operations::upgrade::'
+
 # One cluster for each kind of fault, and the README's.
 FAULTS='faults::killing_each_process faults::a_counter_alone faults::stalled_and_cut faults::swallowed_confirms
     faults::a_killed_and_a_restarted_broker healing::a_lost_disk healing::two_coordinators restore::an_old_copy_alone
@@ -141,6 +144,9 @@ stage_cluster() {
     [ -z "$SLICE" ] || on 4 slice
 }
 
+# src/releases.rs builds the earlier release, and names it in $HEADCOUNT_TEST_RELEASE. One cluster at a time has the load.
+stage_upgrade() { on system tests --test cluster -- --ignored --test-threads=1 $UPGRADE; }
+
 stage_cluster_all() {
     on 4 clusters $(skipping $BROWSER)
     on 4 contracts
@@ -153,7 +159,7 @@ stage_cluster_all() {
 # Each keeps two cores busy. Beside another one, or beside unoptimized nodes, RabbitMQ does not start in time.
 stage_cluster_long() {
     on 4 tests --profile clusters --test cluster -- --ignored --test-threads=$((($(nproc) + 1) / 2)) \
-        $(skipping $LOST_NODE)
+        $(skipping $LOST_NODE $UPGRADE)
 }
 
 # A renamed test must not leave its stage unnoticed.
@@ -161,7 +167,7 @@ stage_tidy() {
     tests --test tidy
     set +x
     names=$(tests --quiet --lib --test it --test cluster --test contract -- --list)
-    for part in $STORAGE $LONGEST $BROWSER $MAIN_BROWSER $MODEL $RISKS $LOST_NODE $FAULTS; do
+    for part in $STORAGE $LONGEST $BROWSER $MAIN_BROWSER $MODEL $RISKS $LOST_NODE $UPGRADE $FAULTS; do
         case $names in *"$part"*) ;; *) echo "xtask/stages.sh: no test is named $part" && return 1 ;; esac
     done
 }
@@ -193,22 +199,23 @@ stage_clippy() {
 
 stage_doc() { RUSTDOCFLAGS='-D warnings' cargo doc --locked --no-deps --workspace --document-private-items; }
 
-# The last release, whose exported items every crate must keep.
-RELEASE=261e863a
+# The last release, whose exported items the client's crates must keep. The other crates change freely.
+RELEASE=e70b870a
+CLIENT_CRATES='headcount-client headcount-model headcount-net'
 
-# Describes the libraries of the workspace in $1, as JSON in $2/doc. cargo-semver-checks would do so without the lock
-# file, and once for each crate. The format is unstable, but the compiler is pinned.
+# Describes the client's crates of the workspace in $1, as JSON in $2/doc. cargo-semver-checks would do so without the
+# lock file, and once for each crate. The format is unstable, but the compiler is pinned.
 describe_exports() (
     cd "$1"
     json='-Z unstable-options --output-format=json'
     RUSTC_BOOTSTRAP=1 RUSTDOCFLAGS="$json --document-private-items --document-hidden-items --cap-lints=allow" \
-        cargo doc --locked --no-deps --lib --workspace --all-features --target-dir "$2"
+        cargo doc --locked --no-deps --lib --all-features --target-dir "$2" $(printf -- '--package %s ' $CLIENT_CRATES)
 )
 
 # By their numbers, releases before 1.0 could break anything. They are held to the rules of a minor release.
 stage_semver() {
     released=$TARGET/xtask/semver/$RELEASE current=$TARGET/xtask/semver/current
-    rm -rf "$released/sources" "$current/doc"
+    rm -rf "$released/sources" "$released/doc" "$current/doc"
     mkdir -p "$released/sources"
     git archive --output "$released/sources.tar" "$RELEASE"
     tar -xf "$released/sources.tar" -C "$released/sources"

@@ -25,6 +25,7 @@ jobs:
           - build,tidy,unit,corpus,integration,doc-tests,storage
           - risks
           - contract,cluster
+          - upgrade
           - clients,browser
           - simulator
     runs-on: ubuntu-24.04
@@ -36,6 +37,8 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
+          # The stage `upgrade` builds an earlier release.
+          fetch-depth: 0
           persist-credentials: false
       - uses: actions/setup-node@v5
         with:

@@ -13,14 +13,17 @@ const ALWAYS: &str = "tidy";
 const RUST: &str = "build unit corpus integration fmt clippy doc doc-tests";
 
 /// Patterns of paths, and their stages. A pattern is a prefix, or after `*` a suffix.
-const RULES: [(&str, &str); 34] = [
+const RULES: [(&str, &str); 38] = [
     ("*.rs *Cargo.toml *Cargo.lock .cargo/ rust-toolchain", RUST),
     ("clippy.toml rustfmt.toml", "fmt clippy"),
     ("*Cargo.toml *Cargo.lock deny.toml", "deny packages"),
+    // Most crates have a part of a format on disk or on the wire.
     (
         "src/ crates/ testing/testkit/ testing/checker/",
-        "risks semver",
+        "risks upgrade",
     ),
+    ("*Cargo.lock xtask/src/releases.rs", "upgrade"),
+    ("crates/client/ crates/model/ crates/net/", "semver"),
     (
         "crates/store/",
         "storage stress races simulator simulator-long cluster-all instructions fuzz",
@@ -59,6 +62,7 @@ const RULES: [(&str, &str); 34] = [
     ("*.py *ruff.toml", "python"),
     // Tests run the commands of the manual and of the examples.
     ("*.md examples/", "unit integration clients"),
+    ("docs/cluster/proxies.md", "browser-rest"),
     (
         "docs/operating/ docs/cluster/ docs/appendix/",
         "storage cluster-all",
@@ -85,8 +89,9 @@ const RULES: [(&str, &str); 34] = [
     ),
     (
         "tests/cluster/",
-        "risks cluster cluster-all cluster-long browser-rest",
+        "risks cluster upgrade cluster-all cluster-long browser-rest",
     ),
+    ("tests/fixtures/", "clients"),
     ("tests/contract/", "contract"),
     (
         "tests/contract/ tests/fixtures/ tests/common/",
@@ -161,8 +166,8 @@ mod tests {
         let callback = "clients integration litellm python tidy unit";
         assert_eq!(selected("examples/litellm/a.py"), callback);
         let store = stages(["crates/store/src/lib.rs"]);
-        assert!(store.is_superset(&["unit", "clippy", "races", "risks"].into()));
-        assert!(!store.contains("litellm"));
+        assert!(store.is_superset(&["unit", "clippy", "races", "risks", "upgrade"].into()));
+        assert!(!store.contains("litellm") && !store.contains("semver"));
         assert!(stages(["docs/operating/backup.md"]).contains("cluster-all"));
         assert!(stages(["tests/it/node.mjs"]).contains("integration"));
         assert!(stages([]).is_empty());

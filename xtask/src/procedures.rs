@@ -88,9 +88,9 @@ const PROCEDURES: [(&str, &str, &str); 14] = [
         "operations::status::the_status_names_the_counter_and_the_cause",
     ),
     (
-        "operating/upgrading.md#going-back",
-        "upgrade from 0.7 under spends, and take the coordinators back",
-        "operations::spend_upgrade::an_upgrade_and_the_way_back_never_have_two_holders",
+        "operating/upgrading.md#upgrading",
+        "upgrade from 0.10 node by node",
+        "operations::upgrade::a_cluster_is_upgraded_node_by_node_under_load",
     ),
 ];
 
@@ -109,7 +109,7 @@ pub struct Options {
 pub fn run(workspace: &Workspace, options: &Options) -> Result<(), String> {
     let needed = ["cc", "rabbitmq", "haproxy", "playwright"];
     tools::prepare(workspace, &needed, options.install)?;
-    let release = releases::build_0_7(workspace)?;
+    let release = releases::build_oldest_rolling(workspace)?;
     // The procedures run the manual's commands, so an edit of the manual is a change.
     let commit = workspace.commit_ignoring(|path| path.starts_with("docs/reports/"));
     let mut rows = String::new();
@@ -148,7 +148,7 @@ fn follow(workspace: &Workspace, test: &str, release: &Path) -> Command {
     cargo
         .args(["test", "--locked", "--workspace", "--test", "cluster", "--"])
         .args(["--include-ignored", "--exact", test])
-        .env(releases::VARIABLE_0_7, release)
+        .env(releases::VARIABLE, release)
         .current_dir(&workspace.root);
     cargo
 }

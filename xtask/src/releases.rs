@@ -7,15 +7,22 @@ use std::process::Command;
 
 use crate::workspace::{BUILD_LIMIT, Workspace, output, run};
 
-/// The variable that gives the upgrade test the result of [`build_0_7`].
-pub const VARIABLE_0_7: &str = "HEADCOUNT_TEST_RELEASE_0_7";
+/// Release 0.10, the oldest from which a cluster is upgraded while it runs.
+const OLDEST_ROLLING: &str = "e70b870a";
 
-/// Builds the last release whose spend lock is an exclusive queue, without optimizations.
+/// The variable that gives the upgrade tests the result of [`build_oldest_rolling`].
+pub const VARIABLE: &str = "HEADCOUNT_TEST_RELEASE";
+
+/// Builds the release from which the upgrade tests start, without optimizations. A program in
+/// [`VARIABLE`] takes its place.
 ///
 /// # Errors
 /// As [`build`].
-pub fn build_0_7(workspace: &Workspace) -> Result<PathBuf, String> {
-    build_with(workspace, "4553564f", &[], "debug/headcount")
+pub fn build_oldest_rolling(workspace: &Workspace) -> Result<PathBuf, String> {
+    match std::env::var_os(VARIABLE) {
+        Some(program) => Ok(program.into()),
+        None => build_with(workspace, OLDEST_ROLLING, &[], "debug/headcount"),
+    }
 }
 
 /// Builds `headcount` as it was at `commit`, if that was not done before. Returns its path.

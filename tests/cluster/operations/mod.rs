@@ -8,7 +8,7 @@ pub(crate) mod procedures;
 pub(crate) mod rolling;
 pub(crate) mod runbooks;
 pub(crate) mod shares;
-pub(crate) mod spend_upgrade;
 pub(crate) mod status;
 pub(crate) mod three_machines;
 pub(crate) mod unready_backup;
+pub(crate) mod upgrade;

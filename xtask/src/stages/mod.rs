@@ -107,7 +107,7 @@ const ALIASES: [(&str, &str); 6] = [
 type Stage = (&'static str, Level, &'static str);
 
 /// Each level begins with the stages that need no tools, and so run during the installation.
-const STAGES: [Stage; 38] = [
+const STAGES: [Stage; 39] = [
     ("build", Test, ""),
     ("tidy", Test, ""),
     ("unit", Test, ""),
@@ -137,6 +137,7 @@ const STAGES: [Stage; 38] = [
         Check,
         "rabbitmq rabbitmq-4 haproxy promtool http-clients playwright",
     ),
+    ("upgrade", Check, "rabbitmq"),
     ("stress", All, ""),
     ("races", All, ""),
     ("simulator-long", All, ""),
@@ -265,7 +266,7 @@ mod tests {
         assert_eq!(needing(&["--broker=4"]), "risks");
         let usual = "cluster browser-rest cluster-all cluster-long torture";
         assert_eq!(needing(&["--all"]), usual);
-        let all = format!("risks contract {usual}");
+        let all = format!("risks contract {usual}").replace("cluster ", "cluster upgrade ");
         assert_eq!(needing(&["--all", "--broker=4"]), all);
         assert_eq!(needing(&["--all", "--broker=system"]), "");
     }

@@ -206,9 +206,9 @@ fn run_stage(workspace: &Workspace, chosen: Chosen, has_slice: bool) -> (Outcome
     if how.long {
         shell.env("HEADCOUNT_TEST_LONG", "1");
     }
-    let release = (name == "cluster-long").then(|| releases::build_0_7(workspace));
+    let release = (name == "upgrade").then(|| releases::build_oldest_rolling(workspace));
     let ended = release.transpose().and_then(|release| {
-        shell.envs(release.map(|program| (releases::VARIABLE_0_7, program)));
+        shell.envs(release.map(|program| (releases::VARIABLE, program)));
         run_command(&mut shell, chosen.timeout())
     });
     let skips = fs::read_to_string(&list).unwrap_or_default();

@@ -85,8 +85,8 @@ impl Cluster {
         self.coordinator(number).set_flag("--listen", address);
     }
 
-    /// Stops a node of another release as an operator does, and starts it with this one. `None` if
-    /// it has this one already.
+    /// Stops a node of another release as an operator does, if it runs, and starts it with this
+    /// release. `None` if it has this one already.
     pub fn upgrade(&mut self, name: &str) -> Option<()> {
         let (_, member) = self.members().find(|(member, _)| member == name)?;
         let next = headcount();
@@ -95,7 +95,9 @@ impl Cluster {
             return None;
         }
         let args = before.get_args().map(OsStr::to_owned).collect();
-        member.process.terminate();
+        if member.process.runs() {
+            member.process.terminate();
+        }
         member.set_command(next, args);
         member.process.restart();
         Some(())

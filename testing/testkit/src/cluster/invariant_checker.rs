@@ -152,6 +152,19 @@ impl Load {
         .await;
     }
 
+    /// Waits until `posts` more posts of readings, or of their voids, are acknowledged.
+    pub async fn readings_flow(&self, posts: u64) {
+        let acknowledged = || self.world.readings_acknowledged.load(Ordering::SeqCst);
+        let enough = acknowledged() + posts;
+        wait::until("acknowledged readings", async || {
+            self.fail_early();
+            (acknowledged() >= enough)
+                .then_some(())
+                .ok_or_else(acknowledged)
+        })
+        .await;
+    }
+
     /// Starts a node of the broker and waits for it, while the load trickles. Beside the full load
     /// on two cores, a start takes up to several minutes.
     pub fn start_broker(&self, node: &BrokerNode) {

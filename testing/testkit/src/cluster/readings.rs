@@ -51,6 +51,7 @@ impl World {
         self.send(self.http.post(self.url(coordinator)? + path).json(&body))
             .await?;
         self.ledger.lock().readings.acknowledge(number);
+        self.readings_acknowledged.fetch_add(1, Ordering::SeqCst);
         Ok(())
     }
 

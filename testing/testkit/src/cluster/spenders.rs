@@ -95,7 +95,6 @@ struct Shared {
     numbers: AtomicU64,
     refusals_by_tenant: [AtomicU64; SPENDING.len()],
     latest: Vec<Mutex<Latest>>,
-    avoided: Mutex<Option<usize>>,
     is_done: AtomicBool,
 }
 
@@ -107,8 +106,7 @@ impl Shared {
     }
 
     async fn attempt(&self, coordinator: usize, spend: &Spend) -> Outcome {
-        let url = self.coordinators[coordinator].url();
-        let Some(url) = url.filter(|_| *self.avoided.lock() != Some(coordinator)) else {
+        let Some(url) = self.coordinators[coordinator].url() else {
             return Outcome::Unknown;
         };
         let number = self.numbers.fetch_add(1, Ordering::SeqCst);
@@ -180,7 +178,6 @@ impl Spenders {
             ledger: Mutex::default(),
             numbers: AtomicU64::new(0),
             refusals_by_tenant: Default::default(),
-            avoided: Mutex::default(),
             is_done: AtomicBool::new(false),
         });
         let clients = (0..count).map(|client| {
@@ -189,11 +186,6 @@ impl Spenders {
         });
         let clients = clients.collect();
         Self { shared, clients }
-    }
-
-    /// Sends no further spends to this coordinator; `None` sends them to all again.
-    pub fn avoid(&self, coordinator: Option<usize>) {
-        *self.shared.avoided.lock() = coordinator;
     }
 
     /// Waits until every coordinator has answered a spend that began after this call with 200 or

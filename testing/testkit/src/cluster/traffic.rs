@@ -93,6 +93,8 @@ pub struct World {
     /// Whether clients and readers leave the processors to something else.
     pub trickles: AtomicBool,
     pub posts_acknowledged: AtomicU64,
+    /// The number of acknowledged posts of readings, or of their voids.
+    pub(super) readings_acknowledged: AtomicU64,
     pub exact_reads: Mutex<ExactReads>,
     pub exact_probes: AtomicU64,
     pub done: AtomicBool,
@@ -121,6 +123,7 @@ impl World {
             pace: PACE,
             trickles: AtomicBool::new(false),
             posts_acknowledged: AtomicU64::new(0),
+            readings_acknowledged: AtomicU64::new(0),
             exact_reads: Mutex::default(),
             exact_probes: AtomicU64::new(0),
             done: AtomicBool::new(false),
