@@ -121,7 +121,7 @@ impl Nginx {
         let upstream = node.url().trim_start_matches("http://");
         let http = format!(
             "upstream headcount {{ server {upstream}; keepalive 8; }}\n\
-             server {{ listen {address}; location / {{\n\
+             server {{ listen {address}; client_max_body_size 100m; location / {{\n\
              proxy_pass http://headcount{uri}; proxy_http_version 1.1;\n\
              proxy_set_header Connection \"\"; {more} }} }}"
         );
@@ -134,7 +134,7 @@ impl Nginx {
         let config = format!(
             "daemon off; master_process off; pid {at}/pid; error_log {at}/error;\n\
              events {{}}\n\
-             http {{ access_log off; client_max_body_size 100m;\n\
+             http {{ access_log off;\n\
              client_body_temp_path {at}/body; proxy_temp_path {at}/proxy;\n\
              fastcgi_temp_path {at}/f; uwsgi_temp_path {at}/u; scgi_temp_path {at}/s;\n\
              {http} }}\n"

@@ -30,6 +30,7 @@ mod memory;
 mod monitoring;
 mod proxied_names;
 mod readme;
+mod recipes;
 mod risks;
 mod rust_programs;
 mod security;

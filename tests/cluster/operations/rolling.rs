@@ -18,20 +18,11 @@ use crate::node::{ApiResponse, items};
 use crate::ports::free_port;
 use crate::wait;
 
-/// What the documentation leaves to the operator.
-const DEFAULTS: &str = "\
-global
-    maxconn 1000
+/// A retry would hide a request that failed.
+const WITHOUT_RETRIES: &str = "defaults\n    retries 0\n";
 
-defaults
-    mode http
-    retries 0
-    timeout connect 5s
-    timeout client 60s
-    timeout server 60s
-    timeout check 10s
-
-";
+/// Without it, HAProxy reserves memory for as many connections as the machine allows.
+const FEW_CONNECTIONS: &str = "global\n    maxconn 1000\n";
 
 /// An HAProxy before the coordinators.
 struct Proxy {
@@ -54,7 +45,9 @@ impl Proxy {
             let url = cluster.coordinator(number).process.url();
             config = config.replace(name, url.trim_start_matches("http://"));
         }
-        let config = DEFAULTS.to_owned() + &config.replace("bind PORT", &format!("bind {address}"));
+        let config = (config.replace("bind PORT", &format!("bind {address}")))
+            .replace("defaults\n", WITHOUT_RETRIES)
+            .replace("global\n", FEW_CONNECTIONS);
         let path = dir.join("haproxy.cfg");
         std::fs::write(&path, config).expect("written");
         let process = Command::new("/usr/sbin/haproxy")

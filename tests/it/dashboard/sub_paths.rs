@@ -7,6 +7,7 @@ use std::net::TcpStream;
 
 use crate::clients::Nginx;
 use crate::node::{Node, free_address, headcount};
+use crate::recipes::nginx::sub_path_location;
 use crate::security::keys::add;
 use headcount_testkit::browser::Browser;
 use headcount_testkit::wait;
@@ -24,6 +25,7 @@ async fn proxied() -> ([String; 4], impl Sized) {
     std::fs::write(&users, "ops:{PLAIN}sesame\n").expect("written");
     let (first, other) = (free_address(), free_address());
     let http = include_str!("sub_paths.conf")
+        .replace("@DOCUMENTED", &sub_path_location(a.url()))
         .replace("@FIRST", &first.to_string())
         .replace("@OTHER", &other.to_string())
         .replace("@OPEN", open.url())
