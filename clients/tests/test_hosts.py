@@ -15,7 +15,7 @@ from pathlib import Path
 import httpx
 import pytest
 import redis
-from harness import NODE, ROOT, WAIT_MAX_S, run, until
+from harness import NODE, ROOT, WAIT_MAX_S, problem, run, spooled, until
 
 USERS = [f"user-{n}" for n in range(6)]
 GUNICORN = ["--bind=fd://{}", "--no-control-socket"]
@@ -38,6 +38,12 @@ def recipe(app, proxy, tmp_path, monkeypatch):
         return [f"{sys.prefix}/bin/{word}" if at == 0 else word for at, word in enumerate(command.split())]
 
     return write
+
+
+def with_options(code, options):
+    edited, count = re.subn(r'(Client\("[^"]*")', rf"\1, {options}", code)
+    assert count == 1
+    return edited
 
 
 @contextlib.contextmanager
@@ -87,6 +93,68 @@ def test_uvicorn(recipe, service):
     assert service.count("acme") == len(USERS)
 
 
+# No timer delivers, so only the end of the process can.
+NEW = 'headcount.{}("{}", max_age=3600)'
+ASGI = """
+import contextlib, inspect, headcount
+from starlette.applications import Starlette
+from starlette.responses import Response
+from starlette.routing import Route
+clients = [{new}] if "{when}" == "import" else []
+
+@contextlib.asynccontextmanager
+async def lifespan(app):
+    if "{when}" == "lifespan":
+        clients.append({new})
+    yield
+
+async def visit(request):
+    if inspect.isawaitable(added := clients[0].add("acme", request.url.query)):
+        await added
+    return Response()
+
+def visit_in_thread(request):
+    clients.append({new})
+    clients[0].add("acme", request.url.query)
+    return Response()
+
+app = Starlette(routes=[Route("/", visit_in_thread if "{when}" == "thread" else visit)], lifespan=lifespan)
+"""
+
+
+@pytest.mark.parametrize(
+    ("kind", "when", "workers"),
+    [("AsyncClient", "import", 1), ("AsyncClient", "lifespan", 1), ("Client", "thread", 1)]
+    + [("Client", "import", 2), ("AsyncClient", "lifespan", 2), ("Client", "thread", 2)],
+)
+def test_uvicorn_delivers_at_sigterm(recipe, proxy, service, home, kind, when, workers):
+    Path("asgi.py").write_text(ASGI.format(new=NEW.format(kind, proxy.url), when=when))
+    command = [f"{sys.prefix}/bin/uvicorn", "asgi:app", f"--workers={workers}"]
+    _, log = serve_and_stop(command, ["--fd={}"], [f"/?{user}" for user in USERS])
+    assert (service.count("acme"), spooled(home)) == (len(USERS), []) and "Traceback" not in log
+
+
+@pytest.mark.parametrize("worker", ["sync", "gthread", "gevent"])
+@pytest.mark.parametrize("preload", [[], ["--preload"]])
+def test_gunicorn_delivers_at_sigterm(recipe, service, home, worker, preload):
+    gunicorn, *_ = recipe("wsgi.py", lambda code: with_options(code, "max_age=3600") + 'client.add("boot", 1)\n')
+    command = [gunicorn, "-k", worker, "--workers=2", *preload, "wsgi:app"]
+    _, log = serve_and_stop(command, GUNICORN, [f"/?{user}" for user in USERS])
+    assert (service.count("acme"), service.count("boot"), spooled(home)) == (len(USERS), 1, [])
+    assert "Traceback" not in log
+
+
+@pytest.mark.parametrize(("name", "flags"), [("web.py", ["--fd={}"]), ("wsgi.py", GUNICORN)])
+def test_a_server_that_ends_in_an_outage_leaves_its_items_to_the_next(recipe, proxy, service, home, name, flags):
+    proxy.faults = [problem(401, "key-required")] * 10_000
+    serve_and_stop(recipe(name), flags, [f"/?user={user}" for user in USERS])
+    assert len(set(spooled(home))) == len(USERS)
+    proxy.faults = []
+    serve_and_stop(recipe(name), flags, ["/?user=next"])
+    run(sys.executable, "-c", f"import headcount; headcount.Client('{proxy.url}').close()")
+    assert (service.count("acme"), spooled(home)) == (len(USERS) + 1, [])
+
+
 def test_rq(recipe, service, broker):
     from rq import Queue
 
@@ -113,15 +181,17 @@ def test_celery(recipe, service, broker, monkeypatch):
     assert service.count("acme") == 5
 
 
-def test_gunicorn_with_gevent(recipe, service):
-    _, log = serve_and_stop(recipe("wsgi.py"), GUNICORN, [f"/?{user}" for user in USERS])
+@pytest.mark.parametrize("spool", ['spool="headcount-spool"', "spool=None"])
+def test_gunicorn_with_gevent(recipe, service, spool):
+    command = recipe("wsgi.py", lambda code: with_options(code, spool))
+    _, log = serve_and_stop(command, GUNICORN, [f"/?{user}" for user in USERS])
     assert service.count("acme") == len(USERS) and "Traceback" not in log
 
 
 def test_gunicorn_with_gevent_reads_without_a_spool(recipe, service):
     def edit(code):
         read = 'return [b"%d" % client.lookup("acme", environ["QUERY_STRING"]).counted]'
-        return code.replace(', spool="headcount-spool"', "").replace("return []", read)
+        return code.replace("return []", read)
 
     texts, log = serve_and_stop(recipe("wsgi.py", edit), GUNICORN, [f"/?{user}" for user in USERS])
     assert texts == ["1"] * len(USERS) and "Traceback" not in log
@@ -149,7 +219,7 @@ def test_uwsgi_with_an_add_before_the_fork(recipe, service, spool):
     def edit(code):
         boot = 'client.add("boot", 1)\nimport threading\nassert threading.active_count() == 1\n'
         read = 'return [b"%d" % client.count("acme") if environ["PATH_INFO"] == "/count" else b""]'
-        return code.replace('spool="headcount-spool"', spool).replace("return []", read) + boot
+        return with_options(code, spool).replace("return []", read) + boot
 
     with uwsgi(recipe, edit) as get:
         until(lambda: service.count("boot") == 1)
@@ -162,7 +232,7 @@ def test_uwsgi_with_an_add_before_the_fork(recipe, service, spool):
 def test_uwsgi_delivers_at_exit_although_its_hook_is_replaced(recipe, service):
     def edit(code):
         boot = 'client.add("boot", 1)\nimport uwsgi\nuwsgi.post_fork_hook = lambda: None\n'
-        return code.replace('spool="headcount-spool"', "max_age=3600") + boot
+        return with_options(code, "max_age=3600") + boot
 
     with uwsgi(recipe, edit) as get:
         get("/?ann")
@@ -170,15 +240,15 @@ def test_uwsgi_delivers_at_exit_although_its_hook_is_replaced(recipe, service):
 
 
 def test_node_at_sigterm(recipe, service):
-    recipe("counting.mjs", lambda code: code.replace("retryForMs", "maxAgeMs: 3_600_000, retryForMs"))
+    recipe("counting.mjs", lambda code: with_options(code, "{ maxAgeMs: 3_600_000 }"))
     stop = """import { client } from "./counting.mjs"; await client.add("acme", 1);
         setInterval(() => {}, 1000); process.kill(process.pid, "SIGTERM");"""
     done = subprocess.run([NODE, "--input-type=module", "-e", stop], capture_output=True, timeout=WAIT_MAX_S)
-    assert (done.returncode, service.count("acme")) == (128 + signal.SIGTERM, 1)
+    assert (done.returncode, service.count("acme")) == (-signal.SIGTERM, 1)
 
 
-def test_node(recipe, service):
+def test_node_spools_at_a_crash(recipe, home):
     recipe("counting.mjs")
     crash = 'import { client } from "./counting.mjs"; await client.add("acme", 1); setImmediate(() => null.crash);'
     done = subprocess.run([NODE, "--input-type=module", "-e", crash], capture_output=True, timeout=WAIT_MAX_S)
-    assert (done.returncode, service.count("acme")) == (1, 1) and b"TypeError" in done.stderr
+    assert (done.returncode, spooled(home)) == (1, ["1"]) and b"TypeError" in done.stderr

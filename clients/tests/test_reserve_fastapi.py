@@ -11,7 +11,6 @@ README = (ROOT / "clients/python/README.md").read_text()
 [(COMMAND, CODE)] = re.findall(r"# chat\.py: (.*?)\n(.*?)```", README, re.S)
 BLOCKING = {
     "AsyncClient": "Client",
-    "await client.aclose": "client.close",
     "async def reservation": "def reservation",
     "async with client": "with client",
 }
@@ -26,11 +25,11 @@ headcount._reservations.datetime = Clock
 class TestFastApi(Scenarios):
     def install(self, folder: Path, url: str, fd: int, settings: Settings) -> list[str]:
         replacements = {
+            **({'3000"': '3000", max_age=3600'} if settings.holds_settlements else {}),
             "http://localhost:3000": url,
             "1_000_000": str(settings.max),
             **({"[quota]": "[quota], fail_open=True"} if settings.fail_open else {}),
             **(BLOCKING if settings.other_form else {}),
-            **({"retry_for=5": "max_age=3600"} if settings.holds_settlements else {}),
             **({"app = ": CLOCK_IN_FILE + "app = "} if settings.clock_in_file else {}),
         }
         code = CODE

@@ -402,7 +402,7 @@ def hook_routes() -> None:
 
 
 def hook_shutdown(callback: Billing) -> None:
-    """LiteLLM has no hook for its shutdown, and uvicorn skips `atexit` after SIGTERM."""
+    """LiteLLM has no hook for its shutdown, and reports the usage of its last calls only after they have ended."""
     shut_down = proxy_server.proxy_shutdown_event
 
     async def drain_and_shut_down(*args: Any, **kwargs: Any) -> None:

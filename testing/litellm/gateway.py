@@ -17,7 +17,7 @@ from pathlib import Path
 
 import httpx
 import yaml
-from harness import ROOT, WAIT_MAX_S, Proxy, until
+from harness import ROOT, WAIT_MAX_S, Proxy, spool_variables, until
 from provider import Json, Provider
 
 BUNDLED = ["MODEL_COST_MAP", "ANTHROPIC_BETA_HEADERS", "AUTOROUTER_PRESETS", "BLOG_POSTS", "POLICY_TEMPLATES"]
@@ -76,6 +76,7 @@ class Gateway:
             # Pass-through routes ignore `model_list`, and would otherwise call the real providers.
             **{f"{it}_API_BASE": provider.url for it in PASSED_THROUGH},
             **{f"{it}_API_KEY": "mock" for it in PASSED_THROUGH},
+            **spool_variables(directory),
             "HEADCOUNT_URL": headcount.url,
             "HEADCOUNT_KEY": key,
             "HEADCOUNT_SPOOL": str(directory / "spool"),
