@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 from gateway import OFFLINE
-from harness import ROOT, WAIT_MAX_S, Proxy, Service
+from harness import ROOT, WAIT_MAX_S, Proxy, Service, spool_variables
 from provider import Json
 
 REPORT = {"model_group": "small", "call_type": "acompletion", "total_tokens": 30, "response_cost": 0.3}
@@ -37,7 +37,7 @@ def service() -> Iterator[Service]:
 def example(service: Service, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ModuleType]:
     with Proxy(service) as proxy:
         settings = {"HEADCOUNT_URL": proxy.url, "HEADCOUNT_SPOOL": str(tmp_path), "HEADCOUNT_BUDGETS": '{"*": 9000}'}
-        for setting in {**OFFLINE, **settings, "no_proxy": "127.0.0.1"}.items():
+        for setting in {**OFFLINE, **settings, **spool_variables(tmp_path), "no_proxy": "127.0.0.1"}.items():
             monkeypatch.setenv(*setting)
         for directory in "examples/litellm", "clients/python/src":
             monkeypatch.syspath_prepend(ROOT / directory)

@@ -81,8 +81,8 @@ class Settlements:
             return list(self._by_tenant.get(tenant, {}).values())
 
     def queued(self) -> list[Settlement]:
-        with self._lock:
-            return [it for it in list(self._by_age) if it.is_queued]
+        """It takes no lock: the sender holds its own, for which a signal handler may wait while this one is held."""
+        return [it for it in list(self._by_age) if it.is_queued]
 
     def __contains__(self, settlement: Settlement) -> bool:
         return settlement in self._by_age
