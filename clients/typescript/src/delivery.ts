@@ -42,6 +42,9 @@ interface Mode {
   isInherited?: boolean;
 }
 
+/** A receipt that lacks items. Its sender would pass the sieve's probe too, so it says nothing about one item. */
+class ShortReceipt extends RequestError {}
+
 /** Finds the items for which a proxy refuses a post, as a firewall does with `<script>`. */
 export class Sieve {
   refusals = 0;
@@ -54,7 +57,7 @@ export class Sieve {
 
   /** Whether the response is a proxy's, although a post without items reaches the service. */
   async blamesItems(error: RequestError): Promise<boolean> {
-    if (!isAstray(error)) return false;
+    if (!isAstray(error) || error instanceof ShortReceipt) return false;
     this.#isOpen ||= (await this.#reaches("/items")) || (await this.#reaches("/events"));
     return this.#isOpen;
   }
@@ -179,7 +182,7 @@ async function post(transport: Transport, batch: Item[], mode: Mode): Promise<Fa
   });
   if (accepted !== batch.length - invalid.length) {
     const message = "the response does not account for every item; check the URL";
-    throw new RequestError(message, { status: 200, foreign: true });
+    throw new ShortReceipt(message, { status: 200, foreign: true });
   }
   transport.settlements.acknowledge(batch);
   transport.conflicts.record(batch, conflicts, isInherited);
