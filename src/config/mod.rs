@@ -257,11 +257,13 @@ pub enum ReadingIds {
 #[derive(Debug, Args)]
 pub struct ApiArgs {
     /// Maximum number of items in a request.
-    #[arg(long, env, value_name = "N", default_value = "100000",
+    #[arg(long, env, value_name = "N", default_value = "400000",
           value_parser = whole::<usize>(1..=1_000_000))]
     pub items_max: usize,
     /// Maximum size of a request body, at most 12MiB.
-    #[arg(long, env, value_name = "SIZE", default_value = "8MiB",
+    // Vector's default batch has 10,000,000 bytes, and is dropped after a 413. The default of
+    // `items_max` admits such a batch with lines of 25 bytes.
+    #[arg(long, env, value_name = "SIZE", default_value = "10MiB",
           value_parser = size("B", 1..=BODY_BYTES_CEILING))]
     pub body_bytes_max: usize,
     /// Maximum total size of all request bodies being received.

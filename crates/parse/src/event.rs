@@ -147,7 +147,7 @@ impl Clock<'_> {
     pub(crate) fn when(self, time: Written<'_>) -> When<'_> {
         match time {
             Written::Once(json) => When::Own(json.trim_matches('"'), self.now),
-            Written::Missing | Written::Repeated => When::Now,
+            Written::Missing | Written::Repeated => When::Missing,
         }
     }
 
@@ -223,9 +223,11 @@ impl Shape for EventShape {
         if fields.has_value {
             return faults.of_field(place, "value", &NOT_SUMMED);
         }
-        if let (Some((tenant, id)), Some(quarter), false) = (item, quarter, faults.refuse_all()) {
-            let time = self.clock.when(fields.time);
-            faults.doubt(place, tenant, time, &fields.item.ignored);
+        let when = self.clock.when(fields.time);
+        if let (Some((tenant, id)), Some(quarter)) = (item, quarter)
+            && faults.is_as_meant(place, tenant, when, &fields.item.ignored)
+            && !faults.refuse_all()
+        {
             self.sightings.add(tenant, Some(quarter), id);
         }
     }

@@ -75,7 +75,7 @@ fn a_time_has_many_spellings() {
 
 #[test]
 fn an_event_without_a_time_gets_the_current_time() {
-    let event = r#"{"id":"5","tenant":"a","timestamp":1746100800,"data":{"time":1,"value":2}}"#;
+    let event = r#"{"id":"5","tenant":"a","signup_date":1746100800,"data":{"time":1,"value":2}}"#;
     assert_eq!(read(JSON, event), Ok(events(&[("a", "5", NOW)])));
 }
 

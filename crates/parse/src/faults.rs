@@ -2,16 +2,17 @@
 //!
 //! Invariant: the number of errors is limited, or memory is reserved for each before it is kept.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use crate::found::Body;
-use crate::ignored::{Ignored, Sign, Suspect};
+use crate::ignored::{Ignored, Sign, Suspect, Suspects};
 use crate::json::Field;
 use crate::{
     ERASED, Findings, INVALID_ITEMS_MAX, Invalid, ItemError, Layout, ParseError, Reason, Rules,
 };
 use headcount_calendar::looks_like_ticks;
-use headcount_model::{CheckedTenant, ErasedTenants, NameError};
+use headcount_model::{CheckedTenant, ErasedTenants, NameError, TenantName};
 
 /// A generous estimate of an error's size in bytes, without its strings. The strings count twice:
 /// once stored, and once in the response.
@@ -30,6 +31,29 @@ pub(crate) const UNPAIRED: &str =
 /// What is wrong with a [`Field::Inexact`].
 const INEXACT: &str = "must not be a number with a fraction or an exponent: write all digits of \
                        the integer, or put it in quotes";
+
+/// What is wrong with a field that would be ignored, so that its item would be dated at arrival.
+const OTHER_TIME: &str = "looks like the time, but only the field time is read. Call it time, or \
+                          name it with time_field= in the URL. If it means something else, send \
+                          time too";
+
+/// What is wrong with a time that would be read as Unix nanoseconds, in 1989 or 1990.
+const TICKS: &str = "looks like .NET's ticks: send RFC 3339, as ToString(\"o\") writes it, or a \
+                     Unix time";
+
+/// What is wrong with the amounts of a reading, in an item or event.
+const NOT_A_READING: &str = "has amounts, which only a reading keeps: post readings to /readings, \
+                             and void them at /readings/voids. To take only the id, add \
+                             id_field=id to the URL";
+
+/// The most characters of a name that an error shows.
+const SHOWN_CHARS_MAX: usize = 64;
+
+/// The start of a field's name, for an error.
+pub(crate) fn shortened(name: &str) -> &str {
+    let end = name.char_indices().nth(SHOWN_CHARS_MAX);
+    &name[..end.map_or(name.len(), |(at, _)| at)]
+}
 
 /// The JSON Pointer to a nested field.
 pub(crate) fn pointer_to<'n>(path: impl Iterator<Item = &'n str>) -> String {
@@ -61,6 +85,8 @@ pub(crate) struct Faults<'r> {
     last_invalid: Option<usize>,
     invalid: Invalid<'r>,
     erased: Option<&'r ErasedTenants>,
+    forbidden: Option<&'r BTreeSet<TenantName>>,
+    voids_readings: bool,
     lack_room: bool,
     /// The custom field paths, by which errors name the fields.
     pub(crate) layout: Option<Box<Layout>>,
@@ -75,7 +101,10 @@ pub(crate) struct Faults<'r> {
 #[derive(Clone, Copy)]
 pub(crate) enum When<'a> {
     Never,
+    /// The current time, because the route reads no times.
     Now,
+    /// The current time, because the item has none.
+    Missing,
     /// The item's own time as text, and the current Unix time in seconds.
     Own(&'a str, i64),
 }
@@ -88,6 +117,8 @@ impl<'r> Faults<'r> {
             last_invalid: None,
             invalid: rules.invalid,
             erased: rules.erased,
+            forbidden: rules.forbidden,
+            voids_readings: rules.voids_readings,
             lack_room: false,
             layout: None,
             findings: rules.findings,
@@ -156,14 +187,20 @@ impl<'r> Faults<'r> {
         value.map_err(|why| self.of_field(place, name, &why)).ok()
     }
 
-    /// Returns the tenant of a field, or adds the error that it is erased.
+    /// Returns the tenant of a field, or adds the error that it is forbidden or erased.
     #[inline]
-    pub(crate) fn unless_erased<'i>(
+    pub(crate) fn unless_barred<'i>(
         &mut self,
         place: ItemLocation,
         name: &str,
         tenant: CheckedTenant<'i>,
     ) -> Option<CheckedTenant<'i>> {
+        if (self.forbidden).is_some_and(|forbidden| forbidden.contains(tenant.as_str())) {
+            self.because(Reason::FORBIDDEN);
+            self.next_code = ItemError::TENANT_FORBIDDEN;
+            self.of_field(place, name, &"is not among the tenants of the API key");
+            return None;
+        }
         if self
             .erased
             .is_some_and(|erased| erased.contains(tenant.as_str()))
@@ -220,33 +257,62 @@ impl<'r> Faults<'r> {
         }
     }
 
-    /// Records warnings about a valid item: a time in .NET ticks, or a suspicious ignored field.
+    /// Returns whether an otherwise valid item means what its sender wrote, and adds its error if
+    /// not. Records warnings about suspicious fields that are ignored.
     #[inline]
-    pub(crate) fn doubt(
+    pub(crate) fn is_as_meant(
         &mut self,
         place: ItemLocation,
         tenant: CheckedTenant<'_>,
         when: When<'_>,
         ignored: &Ignored<'_>,
-    ) {
+    ) -> bool {
         if matches!(when, When::Own(text, now) if looks_like_ticks(text, now)) {
-            let path = self
-                .layout
-                .as_ref()
-                .and_then(|layout| layout.time_field.clone());
-            let field = path.map(|path| Suspect {
-                name: path.into(),
-                sign: Sign::Name,
-            });
-            self.warn(Reason::TICKS, place, tenant, field.as_ref());
+            self.because(Reason::TICKS);
+            self.of_field(place, "time", &TICKS);
+            return false;
         }
         let Some(suspects) = ignored.suspects() else {
-            return;
+            return true;
         };
+        if let Some((reason, name, why)) = self.misread(when, suspects) {
+            self.because(reason);
+            self.of_path(place, &Vec::from_iter(shortened(name).split('.')), &why);
+            return false;
+        }
+        if !self.refuse_all() {
+            self.warn_of(place, tenant, when, suspects);
+        }
+        true
+    }
+
+    /// The field that must not be ignored, if there is one, with the reason and the error.
+    fn misread<'s>(
+        &self,
+        when: When<'_>,
+        suspects: &'s Suspects<'_>,
+    ) -> Option<(Reason, &'s str, &'static str)> {
+        // With `id_field`, the sender has chosen what to count in these records.
+        let names_id = (self.layout.as_ref()).is_some_and(|layout| layout.id_field.is_some());
+        if suspects.has_values && !names_id && !self.voids_readings {
+            return Some((Reason::VALUE, "values", NOT_A_READING));
+        }
+        let time = suspects.time.as_ref()?;
+        let is_own = matches!(when, When::Missing) && time.sign >= Sign::Words;
+        is_own.then_some((Reason::OTHER_TIME, &time.name, OTHER_TIME))
+    }
+
+    fn warn_of(
+        &mut self,
+        place: ItemLocation,
+        tenant: CheckedTenant<'_>,
+        when: When<'_>,
+        suspects: &Suspects<'_>,
+    ) {
         let time = suspects.time.as_ref().filter(|suspect| match when {
             // Senders of undated items rarely mean a time to count, so require a name like `time`.
             When::Never => suspect.sign == Sign::Name,
-            When::Now => true,
+            When::Now | When::Missing => true,
             When::Own(..) => false,
         });
         for (reason, field) in [

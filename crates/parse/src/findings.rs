@@ -44,11 +44,15 @@ reasons! {
             it has another name, add tenant_field=.";
         ERASED "erased" "The tenant is erased. Stop sending its items, or see \
             headcount erase --reopen.";
+        FORBIDDEN "forbidden" "The API key is not for the tenant of an item of the post.";
         TIME "time" "The time is missing, not readable, before 1980 or more than a day ahead. Send \
             RFC 3339 or a Unix time.";
         OFFSET "time-without-offset" "The time has no offset. Send one, or add tz= to the URL.";
-        VALUE "value" "Events are counted, not summed. Leave the field value out, or post to \
-            /readings.";
+        OTHER_TIME "other-time" "The item has no field time, but another field looks like its \
+            time. Call that field time, or add time_field= to the URL.";
+        TICKS "ticks" "The time looks like .NET's ticks. Send RFC 3339 or a Unix time.";
+        VALUE "value" "Ids are counted, not summed. Leave the fields value and values out, or \
+            post to /readings.";
         READING "reading" "The values, dimensions or revision of a reading are not valid, or it \
             has an unknown field. If they have other names, add values= to the URL.";
         CLOUD_EVENT "cloud-event" "A CloudEvent lacks specversion, type or source, or was not sent \
@@ -57,14 +61,12 @@ reasons! {
     }
     /// Why a valid item may not count as its sender expects.
     DOUBTFUL {
-        IGNORED_TIME "ignored-time" "The field looks like a time, but is ignored. Post to /events, \
-            and call it time or add time_field= to the URL.";
+        IGNORED_TIME "ignored-time" "The field looks like a time, but is ignored. If it is the \
+            item's time, call it time or add time_field= to the URL, at /events or /readings.";
         IGNORED_AMOUNT "ignored-amount" "The field looks like an amount, but is ignored: an id \
             counts 1. To sum it, post to /readings.";
         IGNORED_READING "ignored-reading" "The field belongs to a reading, but is ignored: an id \
             counts 1. To store values, dimensions and revisions, post to /readings.";
-        TICKS "ticks" "The time looks like .NET's ticks, but is read as Unix nanoseconds, in 1989 \
-            or 1990. Send RFC 3339 or a Unix time.";
         MISSING_PATH "missing-path" "No reading of the post has this path of values= or \
             dimensions=. If it is mistyped, correct it, and post again with a greater revision.";
     }

@@ -1,6 +1,7 @@
 //! Recognises ignored fields that are probably meant as a time, an amount or part of a reading.
 //!
-//! Invariant: these heuristics only cause warnings. They never affect what counts, or when.
+//! Invariant: these heuristics only cause warnings and errors. No item is ever counted, or dated, by
+//! a field that they find.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -13,8 +14,10 @@ use headcount_calendar::{TimeError, looks_like_ticks, parse_time, parse_unix};
 const TIME_NAMES: [&str; 3] = ["time", "timestamp", "ts"];
 
 /// Other words in names of times, as in `createdAt` and `event_date`.
-const TIME_WORDS: [&str; 10] = [
+const TIME_WORDS: [&str; 12] = [
     "stamp",
+    "when",
+    "isodate",
     "date",
     "datetime",
     "at",
@@ -25,6 +28,13 @@ const TIME_WORDS: [&str; 10] = [
     "msec",
     "t",
 ];
+
+/// Words that, beside a time word, still name the time of the record itself, as in `occurred_at`
+/// and `timeUnixNano`. Any other word may name the time of something else, as in `signup_date`.
+const OWN_TIME_WORDS: &str = "event log record request usage start end occurred happened logged \
+    generated recorded received sent emitted observed collected measured reported inserted updated \
+    started ended finished completed used on unix iso utc local s sec seconds ms millis us \
+    micros ns nano nanos";
 
 /// Substrings of field names whose times are not event times.
 const OTHER_TIMES: [&str; 3] = ["birth", "dob", "expir"];
@@ -55,6 +65,8 @@ pub(crate) struct Suspects<'a> {
     pub(crate) time: Option<Suspect<'a>>,
     pub(crate) amount: Option<Suspect<'a>>,
     pub(crate) reading: Option<Suspect<'a>>,
+    /// Whether `values` is an object with an amount, as in a reading.
+    pub(crate) has_values: bool,
 }
 
 pub(crate) struct Suspect<'a> {
@@ -69,6 +81,8 @@ pub(crate) enum Sign {
     Value,
     /// A word of its name.
     Word,
+    /// All words of its name, so that it can hardly mean anything else.
+    Words,
     /// Its whole name.
     Name,
 }
@@ -86,24 +100,46 @@ impl<'a> Ignored<'a> {
         self.note_with(name, json, &[]);
     }
 
-    fn note_with(&mut self, name: Cow<'a, str>, json: &str, measures: &[&str]) {
-        if is_reading_field(&name, json) {
-            let kept = &mut self.0.get_or_insert_default().reading;
-            // Prefer `values`, whose loss matters most.
-            if kept.is_none() || name == "values" {
-                let (name, sign) = (name.clone(), Sign::Name);
-                *kept = Some(Suspect { name, sign });
-            }
-        }
-        each_member(json, |inner, json| {
-            // The outer name is arbitrary, so a nested field never matches by its whole name.
-            let kind =
-                kind(&inner, json, measures).map(|(is_time, sign)| (is_time, sign.min(Sign::Word)));
-            self.keep(kind, || format!("{name}.{inner}").into());
-        });
-        self.keep(kind(&name, json, measures), || name);
+    /// Like `note`, for a reading, whose amounts are in the fields that the URL names.
+    pub(crate) fn note_time(&mut self, name: Cow<'a, str>, json: &str) {
+        self.inspect(name, json, |_, _| false);
     }
 
+    fn note_with(&mut self, name: Cow<'a, str>, json: &str, measures: &[&str]) {
+        if is_reading_field(&name, json) {
+            let suspects = self.0.get_or_insert_default();
+            // Prefer `values`, whose loss matters most.
+            if suspects.reading.is_none() || name == "values" {
+                suspects.has_values |= name == "values" && has_number(json);
+                let (name, sign) = (name.clone(), Sign::Name);
+                suspects.reading = Some(Suspect { name, sign });
+            }
+        }
+        self.inspect(name, json, |name, text| is_amount(name, text, measures));
+    }
+
+    fn inspect(&mut self, name: Cow<'a, str>, json: &str, is_amount: impl Fn(&str, &str) -> bool) {
+        let kind = |name: &str, json: &str, sign_of: &dyn Fn(&str) -> Sign| {
+            let text = scalar(json)?;
+            let sign = sign_of(name);
+            match is_time(name, sign, &text) {
+                true => Some((true, sign)),
+                false => is_amount(name, &text).then_some((false, Sign::Word)),
+            }
+        };
+        let nested_sign = |inner: &str| match (time_sign(&name), time_sign(inner)) {
+            // Such as `timestamp.seconds` and `meta.ts`, but not `user.created_at`.
+            (Sign::Words | Sign::Name, _) | (_, Sign::Name) => Sign::Words,
+            (_, inner) => inner.min(Sign::Word),
+        };
+        each_member(json, |inner, json| {
+            let kind = kind(&inner, json, &nested_sign);
+            self.keep(kind, || format!("{name}.{inner}").into());
+        });
+        self.keep(kind(&name, json, &time_sign), || name);
+    }
+
+    /// `kind` is `true` for a time or `false` for an amount, with the evidence.
     fn keep(&mut self, kind: Option<(bool, Sign)>, name: impl FnOnce() -> Cow<'a, str>) {
         let Some((is_time, sign)) = kind else { return };
         let Suspects { time, amount, .. } = &mut **self.0.get_or_insert_default();
@@ -130,34 +166,50 @@ fn is_reading_field(name: &str, json: &str) -> bool {
     }
 }
 
-/// Classifies a suspicious field: `true` for a time or `false` for an amount, and the evidence.
-fn kind(name: &str, json: &str, measures: &[&str]) -> Option<(bool, Sign)> {
-    let text = match field_of_json(json) {
-        Field::Text(text) => text,
-        Field::Inexact => json.into(),
-        _ => return None,
-    };
-    if let Some(sign) = time_sign(name, &text) {
-        return Some((true, sign));
+/// The text of a string or a number.
+fn scalar(json: &str) -> Option<Cow<'_, str>> {
+    match field_of_json(json) {
+        Field::Text(text) => Some(text),
+        Field::Inexact => Some(json.into()),
+        _ => None,
     }
+}
+
+/// Whether `json` is an object with a number, or with a number in quotes.
+fn has_number(json: &str) -> bool {
+    let mut is_found = false;
+    each_member(json, |_, json| {
+        is_found |= scalar(json).is_some_and(|text| text.parse().is_ok_and(f64::is_finite));
+    });
+    is_found
+}
+
+fn is_amount(name: &str, text: &str, measures: &[&str]) -> bool {
     let is_named = words(name)
         .next()
         .is_some_and(|word| is_among(word, &AMOUNT_WORDS) || is_among(word, measures));
     // An amount of 1 is what an id counts anyway.
     let differs = |number: f64| number.is_finite() && number.total_cmp(&1.0).is_ne();
-    (is_named && text.parse().is_ok_and(differs)).then_some((false, Sign::Word))
+    is_named && text.parse().is_ok_and(differs)
+}
+
+/// How strongly a name suggests the time of its record.
+fn time_sign(name: &str) -> Sign {
+    let is_time_word = |word: &str| is_among(word, &TIME_NAMES) || is_among(word, &TIME_WORDS);
+    let is_own = |word: &str| (OWN_TIME_WORDS.split(' ')).any(|own| own.eq_ignore_ascii_case(word));
+    if is_among(name.trim_start_matches(['@', '_']), &TIME_NAMES) {
+        Sign::Name
+    } else if !words(name).any(is_time_word) {
+        Sign::Value
+    } else if words(name).all(|word| is_time_word(word) || is_own(word)) {
+        Sign::Words
+    } else {
+        Sign::Word
+    }
 }
 
 /// An RFC 3339 date is a time under any field name. Other values need a time-like name.
-fn time_sign(name: &str, text: &str) -> Option<Sign> {
-    let is_time_word = |word| is_among(word, &TIME_NAMES) || is_among(word, &TIME_WORDS);
-    let sign = if is_among(name.trim_start_matches(['@', '_']), &TIME_NAMES) {
-        Sign::Name
-    } else if words(name).any(is_time_word) {
-        Sign::Word
-    } else {
-        Sign::Value
-    };
+fn is_time(name: &str, sign: Sign, text: &str) -> bool {
     let is_time = matches!(
         without_zone(text).and_then(parse_time),
         Ok(_) | Err(TimeError::NoOffset)
@@ -167,7 +219,7 @@ fn time_sign(name: &str, text: &str) -> Option<Sign> {
             .iter()
             .any(|other| name.to_ascii_lowercase().contains(other))
     };
-    (is_time && !is_other()).then_some(sign)
+    is_time && !is_other()
 }
 
 fn could_be_time(text: &str) -> bool {

@@ -1,6 +1,6 @@
 //! Parses items: an id and a tenant.
 //!
-//! Invariant: all other fields are ignored, whatever they are called.
+//! Invariant: all other fields are ignored, except for the amounts of a reading, which are an error.
 
 use serde::de::MapAccess;
 use serde_json::value::RawValue;
@@ -52,7 +52,7 @@ impl ItemFields<'_> {
     ) -> Option<(CheckedTenant<'_>, &str)> {
         let id = checked_id(&self.id, place, faults);
         let tenant = faults.field(place, "tenant", &self.tenant, CheckedTenant::new);
-        faults.unless_erased(place, "tenant", tenant?).zip(id)
+        faults.unless_barred(place, "tenant", tenant?).zip(id)
     }
 }
 
@@ -108,9 +108,11 @@ impl Shape for ItemShape {
 
     #[inline]
     fn take(&mut self, fields: &ItemFields<'_>, place: ItemLocation, faults: &mut Faults<'_>) {
-        if let (Some((tenant, id)), false) = (fields.check(place, faults), faults.refuse_all()) {
-            let when = self.quarter.map_or(When::Never, |_| When::Now);
-            faults.doubt(place, tenant, when, &fields.ignored);
+        let when = self.quarter.map_or(When::Never, |_| When::Now);
+        if let Some((tenant, id)) = fields.check(place, faults)
+            && faults.is_as_meant(place, tenant, when, &fields.ignored)
+            && !faults.refuse_all()
+        {
             self.items.add(tenant, self.quarter, id);
         }
     }

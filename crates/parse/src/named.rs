@@ -75,7 +75,7 @@ pub(crate) fn checked_tenant<'f>(
         faults.of_field(place, "tenant", &"is not the tenant that the URL names");
         return None;
     }
-    faults.unless_erased(place, "tenant", tenant)
+    faults.unless_barred(place, "tenant", tenant)
 }
 
 impl Shape for NamedShape<'_> {
@@ -125,15 +125,15 @@ impl Shape for NamedShape<'_> {
             (None, Timing::Now(now), _) => Some(Some(Quarter::nearest(now))),
             (None, ..) => Some(None),
         };
+        let when = match (clock, self.timing) {
+            (Some(clock), _) => clock.when(fields.time),
+            (None, Timing::Undated) => When::Never,
+            (None, _) => When::Now,
+        };
         if let (Some(id), Some(tenant), Some(quarter)) = (id, tenant, quarter)
+            && faults.is_as_meant(place, tenant, when, &fields.ignored)
             && !faults.refuse_all()
         {
-            let time = match (clock, quarter) {
-                (Some(clock), _) => clock.when(fields.time),
-                (None, Some(_)) => When::Now,
-                (None, None) => When::Never,
-            };
-            faults.doubt(place, tenant, time, &fields.ignored);
             self.items.add(tenant, quarter, id);
         }
     }

@@ -184,24 +184,18 @@ fn findings_do_not_grow_with_the_tenants() {
 }
 
 #[test]
-fn ignored_times_and_amounts_and_ticks_get_warnings() {
+fn fields_that_may_be_times_or_amounts_get_warnings() {
     let (events, items) = (Dated::Events(Format::Json), Dated::Items(Format::Json));
     for (dated, fields, expected) in [
-        (events, r#""timestamp":1746100800"#, &["timestamp"][..]),
+        (events, r#""signup_date":1746100800"#, &["signup_date"][..]),
         (
             events,
-            r#""x":[],"\u0074s":1746100800.5,"qty":5"#,
-            &["qty", "ts"],
+            r#""x":[],"\u0075ser":{"created_at":1746100800.5},"qty":5"#,
+            &["qty", "user.created_at"],
         ),
         (events, r#""timestamp":1746100800,"time":1746100800"#, &[]),
-        (events, r#""time":638816976000000000"#, &["time"]),
-        (events, r#""time":"638816976000000000""#, &["time"]),
         (events, r#""path":"/a","status":200"#, &[]),
-        (
-            events,
-            r#""revision":2,"values":{"tokens":5}"#,
-            &["values.tokens", "values"],
-        ),
+        (events, r#""revision":2,"values":{"a":"b"}"#, &["values"]),
         (events, r#""values":[1],"qty":5"#, &["qty", "values"]),
         (events, r#""dimensions": {"model":"a"}"#, &["dimensions"]),
         (events, r#""values":null,"dimensions":"2x3""#, &[]),
@@ -218,14 +212,16 @@ fn ignored_times_and_amounts_and_ticks_get_warnings() {
         );
         assert_eq!((&named[..], findings.valid), (expected, 1), "{fields}");
     }
+}
+
+#[test]
+fn a_cloud_event_with_another_time_is_invalid() {
     let cloud_event = json!({
         "specversion": "1.0", "type": "t", "source": "s", "id": "1", "subject": "a", "ts": NOON,
     });
-    let warnings = found_in(Dated::CloudEvent, &cloud_event.to_string()).warnings();
-    assert!(
-        warnings[0].starts_with("ts, in the item at index 0"),
-        "{warnings:?}"
-    );
+    let findings = found_in(Dated::CloudEvent, &cloud_event.to_string());
+    let reasons = Vec::from_iter(findings.invalid.iter().map(|(reason, _)| reason.name));
+    assert_eq!((reasons, findings.valid), (vec!["other-time"], 0));
 }
 
 #[test]

@@ -2,6 +2,8 @@
 //!
 //! Invariant: nothing here is detected from the body.
 
+use std::collections::BTreeSet;
+
 use jiff::tz::TimeZone;
 
 use crate::findings::Findings;
@@ -47,6 +49,10 @@ pub struct Rules<'r> {
     pub invalid: Invalid<'r>,
     /// Tenants whose items are invalid. That costs a search for each item.
     pub erased: Option<&'r ErasedTenants>,
+    /// Tenants that the sender's API key is not for. Their items are invalid too.
+    pub forbidden: Option<&'r BTreeSet<TenantName>>,
+    /// Whether the items are voids of readings, which may be whole readings from an export.
+    pub voids_readings: bool,
     /// Where invalid and doubtful items are counted, also if the body is rejected for them.
     pub findings: Option<&'r mut Findings>,
 }
@@ -56,6 +62,8 @@ impl<'r> From<Invalid<'r>> for Rules<'r> {
         Self {
             invalid,
             erased: None,
+            forbidden: None,
+            voids_readings: false,
             findings: None,
         }
     }

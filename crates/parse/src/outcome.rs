@@ -25,8 +25,8 @@ pub struct ItemError {
     pub pointer: String,
     /// What is wrong.
     pub detail: String,
-    /// The kind of error, for programs: `time-ahead`, `tenant-erased` or `invalid`. Later releases
-    /// may add kinds.
+    /// The kind of error, for programs: `time-ahead`, `tenant-erased`, `tenant-forbidden` or
+    /// `invalid`. Later releases may add kinds.
     #[cfg_attr(feature = "openapi", schema(required = false))]
     pub code: &'static str,
 }
@@ -36,6 +36,8 @@ impl ItemError {
     pub const TIME_AHEAD: &str = "time-ahead";
     /// The code of an item whose tenant is erased.
     pub const TENANT_ERASED: &str = "tenant-erased";
+    /// The code of an item whose tenant the API key is not for.
+    pub const TENANT_FORBIDDEN: &str = "tenant-forbidden";
     /// The code of any other error.
     pub const INVALID: &str = "invalid";
 }

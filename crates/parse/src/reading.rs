@@ -14,7 +14,7 @@ use smallvec::SmallVec;
 use crate::cloud_event::{Attributes, CloudEventShape};
 use crate::collector::Shape;
 use crate::event::{Clock, OTHER_TYPE};
-use crate::faults::{Faults, ItemLocation, MISSING, REPEATED, UNPAIRED};
+use crate::faults::{Faults, ItemLocation, MISSING, REPEATED, UNPAIRED, shortened};
 use crate::ignored::{Ignored, Sign, Suspect};
 use crate::item::checked_id;
 use crate::json::{Field, Written, each_member, field_of_json, next_name};
@@ -32,9 +32,6 @@ use headcount_model::{
 /// The greatest [weight](TenantItems::readings_weight) of the readings of a body.
 const WEIGHT_MAX: usize = 48 << 20;
 
-/// The most characters of a name that an error shows.
-const SHOWN_CHARS_MAX: usize = 64;
-
 const UNKNOWN: &str = "is not a field of a reading, which has tenant, id, time, values, dimensions \
                        and revision. To take other JSON as it is, add values= to the URL";
 
@@ -50,10 +47,17 @@ const NO_REVISION: &str = "must be a whole number from 0 to 2^63 - 1, or a time 
 pub struct Mapping {
     /// Meters with their paths. If empty, the members of the object `values` are used.
     pub values: Vec<(String, String)>,
-    /// Dimensions with their paths. Without these and `values`, the object `dimensions` is used.
-    pub dimensions: Vec<(String, String)>,
+    /// Dimensions with their paths. If `None`, the members of the object `dimensions` are used.
+    pub dimensions: Option<Vec<(String, String)>>,
     /// The path of the revision; by default `revision`, which may then be absent.
     pub revision_field: Option<String>,
+}
+
+impl Mapping {
+    /// The names and paths of the values, then of the dimensions.
+    pub fn paths(&self) -> impl Iterator<Item = &(String, String)> {
+        self.values.iter().chain(self.dimensions.iter().flatten())
+    }
 }
 
 /// How the readings of a body are read.
@@ -97,6 +101,9 @@ pub(crate) struct ReadingFields<'a> {
     has_specversion: bool,
     /// The first unknown field.
     unknown: Option<Cow<'a, str>>,
+    /// An object that is called `dimensions`, but not in lower case.
+    other_case: Option<Cow<'a, str>>,
+    ignored: Ignored<'a>,
 }
 
 /// Values or dimensions with their names.
@@ -110,7 +117,7 @@ impl<'r> ReadingShape<'r> {
             is_usual: rules.is_strict() && !are_cloud_events,
             kept: Vec::new(),
             weight: 0,
-            is_found: vec![false; rules.mapping.values.len() + rules.mapping.dimensions.len()],
+            is_found: vec![false; rules.mapping.paths().count()],
             first: 0,
         }
     }
@@ -154,8 +161,7 @@ impl<'r> ReadingShape<'r> {
             _ => clock.milliseconds(time, place, faults).map(Some),
         };
         let found = (tenant?, id?, time_ms?);
-        faults.doubt(place, found.0, clock.when(time), &Ignored::default());
-        Some(found)
+        (faults.is_as_meant(place, found.0, clock.when(time), &fields.ignored)).then_some(found)
     }
 }
 
@@ -234,10 +240,12 @@ impl ReadingRules<'_> {
         } else {
             reader.of_paths(values, of_values, amount)
         };
-        let mut texts = if values.is_empty() && dimensions.is_empty() {
-            reader.of_object("dimensions", fields.dimensions, DIMENSIONS_MAX, dimension)
-        } else {
-            reader.of_paths(dimensions, of_dimensions, dimension)
+        let is_object = !matches!(fields.dimensions, Written::Once(json) if !json.starts_with('{'));
+        let mut texts = match dimensions {
+            Some(paths) => reader.of_paths(paths, of_dimensions, dimension),
+            // In arbitrary JSON, the name may stand for a size, as in `"dimensions":1536`.
+            None if !values.is_empty() && !is_object => Named::new(),
+            None => reader.of_object("dimensions", fields.dimensions, DIMENSIONS_MAX, dimension),
         };
         let is_valid = reader.is_valid;
         let revision = self
@@ -375,13 +383,6 @@ fn is_empty_array(json: &str) -> bool {
     (json.strip_prefix('[')).is_some_and(|rest| rest.trim_ascii_start() == "]")
 }
 
-fn shortened(name: &str) -> &str {
-    &name[..name
-        .char_indices()
-        .nth(SHOWN_CHARS_MAX)
-        .map_or(name.len(), |(at, _)| at)]
-}
-
 impl Shape for ReadingShape<'_> {
     type Fields<'a> = ReadingFields<'a>;
 
@@ -404,8 +405,7 @@ impl Shape for ReadingShape<'_> {
         ];
         let mut usual = usual.map(|path| Search::new(path, None));
         let mut time = Search::new(layout.path("time"), Some(self.rules.clock()));
-        let mapped = mapping.values.iter().chain(&mapping.dimensions);
-        let mut mapped = Vec::from_iter(mapped.map(|(_, path)| Search::new(path, None)));
+        let mut mapped = Vec::from_iter(mapping.paths().map(|(_, path)| Search::new(path, None)));
         let mut fields = ReadingFields {
             attributes: self.cloud_events.as_ref().map(|_| Box::default()),
             ..ReadingFields::default()
@@ -418,11 +418,19 @@ impl Shape for ReadingShape<'_> {
                 .for_each(|attributes| attributes.note(&name, json));
             fields.has_specversion |= name == "specversion";
             let searches = usual.iter_mut().chain([&mut time]).chain(&mut mapped);
-            if !searches.fold(false, |is_known, search| {
+            let look = |is_known, search: &mut Search<'_, 'de>| {
                 search.look(&name, json.get()) | is_known
-            }) {
-                fields.unknown.get_or_insert(name);
+            };
+            if searches.fold(false, look) {
+                continue;
             }
+            if layout.time_field.is_none() && time.found == Written::Missing {
+                fields.ignored.note_time(name.clone(), json.get());
+            }
+            if name.eq_ignore_ascii_case("dimensions") && json.get().starts_with('{') {
+                fields.other_case = Some(name.clone());
+            }
+            fields.unknown.get_or_insert(name);
         }
         let [id, tenant, revision, values, dimensions] = usual;
         Ok(ReadingFields {
@@ -471,7 +479,9 @@ impl Shape for ReadingShape<'_> {
         let Some((tenant, id, time_ms)) = self.identify(fields, place, faults) else {
             return;
         };
-        if let Some(name) = fields.unknown.as_ref().filter(|_| self.rules.is_strict()) {
+        let unknown = fields.unknown.as_ref().filter(|_| self.rules.is_strict());
+        let reads_dimensions = self.rules.mapping.dimensions.is_none();
+        if let Some(name) = unknown.or(fields.other_case.as_ref().filter(|_| reads_dimensions)) {
             let is_other_case = FIELDS.iter().any(|field| field.eq_ignore_ascii_case(name));
             let why = if is_other_case { OTHER_CASE } else { UNKNOWN };
             return faults.of_reading(place, &[shortened(name)], &why);
@@ -515,7 +525,7 @@ impl Shape for ReadingShape<'_> {
 
     fn end(&self, faults: &mut Faults<'_>) {
         let mapping = self.rules.mapping;
-        let paths = (mapping.values.iter().chain(&mapping.dimensions)).zip(&self.is_found);
+        let paths = mapping.paths().zip(&self.is_found);
         let missing = Vec::from_iter(
             paths
                 .filter(|&(_, is_found)| !is_found)

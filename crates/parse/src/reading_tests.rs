@@ -188,7 +188,7 @@ fn anything_else_is_refused_with_its_place_and_cause() {
 fn a_cloud_event_is_the_same_reading_in_every_mode() {
     let mapping = Mapping {
         values: paths(&[("tokens", "data.usage.total"), ("absent", "data.none")]),
-        dimensions: paths(&[("tier", "data.tier"), ("type", "type")]),
+        dimensions: Some(paths(&[("tier", "data.tier"), ("type", "type")])),
         revision_field: None,
     };
     let attributes = [

@@ -60,7 +60,7 @@ fn flags_win_over_the_file_and_the_file_over_defaults() {
     let args = serve(&["--listen", "127.0.0.1:2"], file).expect("valid");
     assert_eq!(args.common.listen.to_string(), "127.0.0.1:2");
     assert_eq!(args.api.items_max, 5);
-    assert_eq!(args.api.body_bytes_max, 8 << 20);
+    assert_eq!(args.api.body_bytes_max, 10 << 20);
 }
 
 #[test]

@@ -40,7 +40,7 @@ pub(crate) fn run(body: &[u8]) {
     let named = |name: &str, path: &str| vec![(name.to_owned(), path.to_owned())];
     let mapping = Mapping {
         values: named("n", "data.n"),
-        dimensions: named("type", "type"),
+        dimensions: Some(named("type", "type")),
         revision_field: None,
     };
     for format in [Format::Json, Format::Ndjson] {

@@ -10,6 +10,7 @@ pub(crate) mod events;
 mod expiry;
 pub(crate) mod fair_usage;
 pub(crate) mod limits;
+mod meanings;
 pub(crate) mod meters;
 pub(crate) mod rankings;
 pub(crate) mod reading_list;

@@ -16,7 +16,7 @@ use headcount_testkit::wait::until;
 
 const NOON: &str = "2025-05-01T12:00:00Z";
 
-async fn post(node: &Node, key: &str, target: &str, body: &Value) -> ApiResponse {
+pub(super) async fn post(node: &Node, key: &str, target: &str, body: &Value) -> ApiResponse {
     let request = node.request(Method::POST, target).json(body);
     ApiResponse::of(request.bearer_auth(key)).await
 }
@@ -28,7 +28,7 @@ async fn at_noon(node: &Node, tenant: &str) -> Value {
 }
 
 /// What `key` sees of the report, sorted.
-async fn flagged(node: &Node, key: &str) -> Vec<String> {
+pub(super) async fn flagged(node: &Node, key: &str) -> Vec<String> {
     let answer = ApiResponse::of(node.request(Method::GET, "/flagged").bearer_auth(key)).await;
     let rows = answer.json["flagged"].as_array().expect("a list").iter();
     let mut rows = Vec::from_iter(rows.map(|row| {
@@ -102,7 +102,7 @@ async fn flagged_items_appear_in_the_report_the_metrics_and_the_status() {
     )
     .await;
     assert_eq!(answer.json["accepted"], 0);
-    let mixed = json!([{"id": 1, "tenant": "gone"}, {"id": 1, "tenant": "b", "ts": NOON}]);
+    let mixed = json!([{"id": 1, "tenant": "gone"}, {"id": 1, "tenant": "b", "due": NOON}]);
     assert_eq!(post(&node, "", "/events", &mixed).await.status, 422);
     let odd = json!({"id": "secret", "tenant": "b", "secret@example.com": NOON, "quantity": 5});
     let warnings = post(&node, "", "/events", &odd).await.json["warnings"].to_string();
@@ -240,15 +240,15 @@ async fn a_field_is_shown_only_for_its_tenant_and_a_wrong_key_is_counted() {
     let node = Node::start_in(&data_dir, &[]);
     let events = json!([
         {"id": "carol", "tenant": "a", "carol": NOON},
-        {"id": 1, "tenant": "b", "timestamp": NOON},
-        {"id": 1, "tenant": "c", "meta": {"ts": NOON}},
+        {"id": 1, "tenant": "b", "signup_date": NOON},
+        {"id": 1, "tenant": "c", "user": {"date": NOON}},
     ]);
     for key in [&key, "wrong"] {
         post(&node, key, "/events", &events).await;
     }
     post(&node, "wrong", "/readings", &events).await;
     let warned =
-        ["a 1", "b timestamp 1", "c meta.ts 1"].map(|row| format!("warned ignored-time {row}"));
+        ["a 1", "b signup_date 1", "c user.date 1"].map(|row| format!("warned ignored-time {row}"));
     let found = flagged(&node, &key).await;
     assert_eq!((&*found[0], &found[1..]), ("refused key 2", &warned[..]));
 }

@@ -1,4 +1,4 @@
-//! Readings that are posted to a route for items or events.
+//! Items and events with some fields of a reading, which lose no amount.
 //!
 //! Invariant: the id counts, and a warning names the ignored field and `/readings`.
 
@@ -27,7 +27,7 @@ async fn assert_warns(node: &Node, target: &str, item: &str, field: &str) {
 }
 
 #[tokio::test]
-async fn a_reading_posted_as_an_item_or_event_counts_with_a_warning() {
+async fn an_item_or_event_with_a_field_of_a_reading_counts_with_a_warning() {
     let node = Node::start(&[]);
     for target in [
         "/items",
@@ -36,7 +36,7 @@ async fn a_reading_posted_as_an_item_or_event_counts_with_a_warning() {
         "/events?id_field=id",
     ] {
         for (field, json) in [
-            ("values", r#"{"calls":1}"#),
+            ("values", r#"{"colour":"red"}"#),
             ("dimensions", r#"{"model":"small"}"#),
             // A flat object takes the fast scanner.
             ("revision", "2"),
@@ -54,7 +54,7 @@ async fn a_reading_posted_as_an_item_or_event_counts_with_a_warning() {
 async fn an_amount_inside_values_is_flagged_for_both_reasons() {
     let node = Node::start(&[]);
     let item = serde_json::json!({"id": "1", "tenant": "a", "values": {"tokens": 5}});
-    post(&node, "/events", item).await;
+    post(&node, "/events?id_field=id", item).await;
     let flagged = node.get("/flagged").await.text;
     for reason in ["ignored-amount", "ignored-reading"] {
         assert!(flagged.contains(reason), "{reason}: {flagged}");

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use headcount_model::{Decimal, ItemHash, Scope, TenantName, Version};
+use headcount_model::{Decimal, ItemHash, LimitMeasure, Quarter, Scope, TenantName, Version};
 
 /// The approximate memory of a spend, a scope or a filter's set, each with its names.
 const PART_BYTES: usize = 512;
@@ -31,6 +31,25 @@ impl Limit {
     pub fn new(scope: Scope, max: Decimal) -> Self {
         let scope = Arc::new(scope);
         Self { scope, max }
+    }
+
+    /// Whether `other` is a balance whose purchases also lower the total of this cap. A balance is
+    /// a sum without an end that must not rise above 0.
+    #[must_use]
+    pub fn is_lifted_by(&self, other: &Self) -> bool {
+        let (cap, balance, zero) = (&self.scope, &other.scope, Decimal::default());
+        let is_balance = other.max <= zero && balance.bounds_ms[1] >= Quarter::LAST.start_ms();
+        let are_sums = cap.measure == LimitMeasure::Sum && balance.measure == LimitMeasure::Sum;
+        let matches_purchases = || {
+            let of_balance = |name| balance.filter.get(name);
+            (cap.filter.iter())
+                .all(|(name, all)| of_balance(name).is_some_and(|it| it.is_subset(all)))
+        };
+        is_balance
+            && self.max > zero
+            && are_sums
+            && cap.meter == balance.meter
+            && matches_purchases()
     }
 }
 

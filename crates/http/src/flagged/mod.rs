@@ -22,10 +22,6 @@ const BATCH: Reason = Reason {
     name: "batch",
     advice: "They are valid, but other items of their post are not. Add partial=true to the URL.",
 };
-const FORBIDDEN: Reason = Reason {
-    name: "forbidden",
-    advice: "Their post has a tenant that its API key is not for.",
-};
 
 /// Why a post is refused before its items are known.
 const PARAMETER: Reason = Reason {
@@ -61,7 +57,7 @@ impl Flagged {
     pub(crate) fn new() -> Self {
         for (outcome, reasons) in [
             (Outcome::Refused, Reason::INVALID),
-            (Outcome::Refused, &[BATCH, FORBIDDEN]),
+            (Outcome::Refused, &[BATCH]),
             (Outcome::LeftOut, Reason::INVALID),
             (Outcome::Warned, Reason::DOUBTFUL),
         ] {
@@ -94,7 +90,7 @@ impl Flagged {
         let note = |reason, tally| self.note(grant, Outcome::Refused, reason, None, tally);
         let valid = FlaggedCount::of_items(findings.valid as u64, None);
         match (problem.status(), problem.kind_and_detail().0.as_str()) {
-            (403, _) => note(FORBIDDEN, valid),
+            (403, _) => note(Reason::FORBIDDEN, valid),
             (422, _) if !findings.invalid.is_empty() => {
                 self.note_all(grant, Outcome::Refused, &findings.invalid);
                 note(BATCH, valid);

@@ -236,19 +236,26 @@ impl Grant {
         &self,
         tenants: impl Iterator<Item = CheckedTenant<'t>>,
     ) -> Result<(), Problem> {
-        let Some(key) = self.restricted() else {
-            return Ok(());
-        };
-        let mut sorted = BTreeSet::new();
-        tenants.enumerate().try_for_each(|(at, name)| {
-            if at == SEARCHES_MAX && key.tenants.len() > SHORT_LIST_MAX {
-                sorted.extend(key.tenants.iter().map(TenantName::as_str));
-            }
-            if sorted.contains(name.as_str()) {
-                return Ok(());
-            }
-            self.check(name.as_str())
-        })
+        let first = self.forbidden(tenants).next();
+        first.map_or(Ok(()), |name| self.check(name.as_str()))
+    }
+
+    /// Those of `tenants` that the request may not access.
+    pub(crate) fn forbidden<'t>(
+        &self,
+        tenants: impl Iterator<Item = CheckedTenant<'t>>,
+    ) -> impl Iterator<Item = CheckedTenant<'t>> {
+        let of_key = self.restricted().map(|key| {
+            let (mut sorted, mut searches) = (BTreeSet::new(), 0);
+            tenants.filter(move |name| {
+                searches += 1;
+                if searches == SEARCHES_MAX && key.tenants.len() > SHORT_LIST_MAX {
+                    sorted.extend(key.tenants.iter().map(TenantName::as_str));
+                }
+                !sorted.contains(name.as_str()) && !key.allows(name.as_str())
+            })
+        });
+        of_key.into_iter().flatten()
     }
 
     fn check(&self, name: &str) -> Result<(), Problem> {

@@ -21,6 +21,11 @@ pub(crate) struct PostQuery {
 }
 
 impl PostQuery {
+    /// Whether the URL names fields, a tenant or a zone, as for a shipper. The clients never do.
+    pub(crate) fn names_fields(&self) -> bool {
+        self.layout.is_some() || self.mapping.is_some()
+    }
+
     /// Parses the query of a post whose route takes the parameters `accepted`.
     pub(crate) fn parse(raw: &str, accepted: &[&Param]) -> Result<Self, Problem> {
         if raw.is_empty() {
@@ -39,7 +44,11 @@ impl PostQuery {
         })?;
         let mapping = Mapping {
             values: named_paths(&query, known::VALUES, VALUES_MAX)?,
-            dimensions: named_paths(&query, known::DIMENSIONS, DIMENSIONS_MAX)?,
+            dimensions: match Vec::from_iter(query.all(known::DIMENSIONS))[..] {
+                [] => None,
+                [""] => Some(Vec::new()),
+                _ => Some(named_paths(&query, known::DIMENSIONS, DIMENSIONS_MAX)?),
+            },
             revision_field: path(&query, known::REVISION_FIELD)?,
         };
         let layout = Layout {

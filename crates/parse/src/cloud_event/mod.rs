@@ -224,7 +224,7 @@ impl CloudEventShape {
         let id = id.and_then(|id| source.map(|source| self.join(source, id)).transpose());
         let id = faults.checked(place, "id", id).flatten();
         let tenant = faults.checked(place, "subject", event.tenant());
-        let tenant = tenant.and_then(|tenant| faults.unless_erased(place, "subject", tenant));
+        let tenant = tenant.and_then(|tenant| faults.unless_barred(place, "subject", tenant));
         let quarter = event.quarter(self.now);
         if matches!(quarter, Err(Fault::Time(TimeError::Late))) {
             faults.next_code = ItemError::TIME_AHEAD;
@@ -272,11 +272,11 @@ impl Shape for CloudEventShape {
         if !matches!(event.text(Name::Value), Err(Fault::Missing)) {
             return faults.of_field(place, "value", &NOT_SUMMED);
         }
-        if let Some((tenant, quarter)) = checked.filter(|_| !faults.refuse_all()) {
-            let time = event
-                .text(Name::Time)
-                .map_or(When::Now, |text| When::Own(text, self.now));
-            faults.doubt(place, tenant, time, &event.ignored);
+        let when = (event.text(Name::Time)).map_or(When::Missing, |text| When::Own(text, self.now));
+        if let Some((tenant, quarter)) = checked
+            && faults.is_as_meant(place, tenant, when, &event.ignored)
+            && !faults.refuse_all()
+        {
             self.sightings.add(tenant, Some(quarter), &self.id);
         }
     }

@@ -64,9 +64,9 @@ impl EmbeddedReading<'_> {
             now_ms,
         };
         let mut faults = Faults::new(Rules {
-            invalid: Invalid::RefusesAll,
             erased,
             findings: Some(findings),
+            ..Invalid::RefusesAll.into()
         });
         let place = ItemLocation::alone(0);
         let identity = ReadingShape::new(rules, false).identify(&fields, place, &mut faults);

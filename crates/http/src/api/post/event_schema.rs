@@ -38,7 +38,7 @@ pub(crate) struct Event;
 pub(crate) enum EventOrEvents {
     /// One event.
     One(SingleEvent),
-    /// At most 100,000 events. Either all or none are accepted, unless `partial` is set.
+    /// At most 400,000 events. Either all or none are accepted, unless `partial` is set.
     Many(Vec<Event>),
 }
 
@@ -66,8 +66,9 @@ impl PartialSchema for Event {
         ObjectBuilder::new()
             .description(Some(
                 "An item with a time: from 1980 on, and at most a day ahead. Without `time`, it is \
-                 the coordinator's. The fields `value` and `specversion` are refused: amounts go \
-                 to `/readings`, and CloudEvents have their own media types. Others are ignored.",
+                 the coordinator's. A field such as `timestamp` is refused in its place. So are \
+                 `value`, `values` with amounts, and `specversion`: amounts go to `/readings`, and \
+                 CloudEvents have their own media types. Other fields are ignored.",
             ))
             .property("id", id())
             .property("tenant", tenant())

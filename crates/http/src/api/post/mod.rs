@@ -7,7 +7,7 @@ pub(super) mod event_schema;
 pub(super) mod item_schema;
 mod reading_body;
 pub(super) mod reading_schema;
-pub(super) mod validity;
+mod validity;
 
 use std::cell::RefCell;
 
@@ -18,7 +18,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use self::reading_body::{OWN_ATTRIBUTES, ReadingBody};
-use self::validity::Validity;
+use self::validity::{LeftOut, Validity};
 use super::clock;
 use crate::app::App;
 use crate::body::decompress::unpack;
@@ -198,7 +198,7 @@ struct ParseOptions {
 struct Head {
     /// The body's content and compression; `None` for an event in CloudEvents binary mode.
     declared: Option<(Content, Option<Packing>)>,
-    partial: bool,
+    left_out: LeftOut,
     earlier: HeldTokens,
 }
 
@@ -282,7 +282,11 @@ impl<'a> Post<'a> {
         // Reject a rate-limited key before spending time on parsing.
         self.grant.take_items(0)?;
         let head = Head {
-            partial: query.partial,
+            left_out: match (query.partial, query.names_fields() && !self.posted.voids()) {
+                (false, _) => LeftOut::Nothing,
+                (true, false) => LeftOut::Invalid,
+                (true, true) => LeftOut::InvalidAndForbidden,
+            },
             earlier: HeldTokens::of(headers),
             declared: declared(self.posted, query, self.app.dates_items, headers)?,
         };
@@ -312,7 +316,7 @@ impl<'a> Post<'a> {
             _ => return self.parse(head, &headers, &body, permit),
         };
         drop(headers);
-        let options = self.options(content, head.partial);
+        let options = self.options(content, head.left_out);
         let limits = app.limits.bodies;
         // A large body counts against its client's quota already.
         if body.len() <= PARSE_INLINE_BYTES_MAX && !permit.may_wait() {
@@ -344,7 +348,7 @@ impl<'a> Post<'a> {
         Ok(Parsed {
             items: items?,
             permit,
-            partial: head.partial,
+            partial: head.left_out != LeftOut::Nothing,
             earlier: head.earlier,
         })
     }
@@ -358,10 +362,10 @@ impl<'a> Post<'a> {
         mut permit: BodyPermit,
     ) -> Result<Parsed, Problem> {
         let items = if let Some((content, _)) = head.declared {
-            let options = self.options(content, head.partial);
+            let options = self.options(content, head.left_out);
             options.parse(body, &mut permit, &mut self.findings)?
         } else {
-            let validity = Validity::now(self.app, self.grant, head.partial);
+            let validity = Validity::now(self.app, self.grant, self.posted, head.left_out);
             validity.apply(&mut permit, &mut self.findings, |rules| {
                 parse_binary_event(headers, rules)
             })?
@@ -369,15 +373,15 @@ impl<'a> Post<'a> {
         Ok(Parsed {
             items,
             permit,
-            partial: head.partial,
+            partial: head.left_out != LeftOut::Nothing,
             earlier: head.earlier,
         })
     }
 
-    fn options(&self, content: Content, partial: bool) -> ParseOptions {
+    fn options(&self, content: Content, left_out: LeftOut) -> ParseOptions {
         ParseOptions {
             content,
-            validity: Validity::now(self.app, self.grant, partial),
+            validity: Validity::now(self.app, self.grant, self.posted, left_out),
             items_max: self.app.limits.items_max,
         }
     }

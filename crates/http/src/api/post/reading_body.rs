@@ -72,8 +72,7 @@ impl ReadingBody {
 
     /// Whether any mapped field is inside the `data` of a CloudEvent.
     fn reads_data(&self) -> bool {
-        let named = self.mapping.values.iter().chain(&self.mapping.dimensions);
-        let mut paths = named
+        let mut paths = (self.mapping.paths())
             .map(|(_, path)| path)
             .chain(&self.mapping.revision_field);
         paths.any(|path| path.split('.').next() == Some("data"))

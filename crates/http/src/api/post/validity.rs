@@ -1,10 +1,12 @@
-//! Applies `partial` and the check for erased tenants while a post is parsed.
+//! Applies `partial` and the checks for erased and forbidden tenants while a post is parsed.
 //!
 //! Invariant: no response depends on whether a tenant that the key may not access is erased. A body
-//! without an erased tenant is parsed once, and costs at most one lookup per group.
+//! without an erased or forbidden tenant is parsed once, and costs at most two lookups per group.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::Posted;
 use crate::app::App;
 use crate::body::memory_budget::BodyPermit;
 use crate::error::Problem;
@@ -12,29 +14,42 @@ use crate::request::grant::Grant;
 use headcount_model::{ErasedTenants, TenantName};
 use headcount_parse::{Findings, Invalid, Items, Rules};
 
+/// Which items a post may leave out, instead of failing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum LeftOut {
+    Nothing,
+    /// Invalid items. A forbidden tenant gets 403, upon which the clients keep its items.
+    Invalid,
+    /// Items of forbidden tenants too, because a shipper would retry or drop their whole batch.
+    InvalidAndForbidden,
+}
+
 /// The rules of one post.
-pub(crate) struct Validity {
-    /// Whether valid items are accepted even if other items are invalid.
-    partial: bool,
-    /// The erased tenants and the sender's grant; `None` if no tenant was ever erased.
-    erased: Option<(Arc<ErasedTenants>, Grant)>,
+pub(super) struct Validity {
+    left_out: LeftOut,
+    voids_readings: bool,
+    /// `None` if no tenant was ever erased.
+    erased: Option<Arc<ErasedTenants>>,
+    /// The sender's grant, if its key is only for some tenants.
+    restricted: Option<Grant>,
 }
 
 impl Validity {
     /// Captures the current rules. Call this only after the whole body has arrived.
     #[inline]
-    pub(crate) fn now(app: &App, grant: &Grant, partial: bool) -> Self {
-        let erased = app
-            .coordinator
-            .erased()
-            .map(|erased| (erased, grant.clone()));
-        Self { partial, erased }
+    pub(super) fn now(app: &App, grant: &Grant, posted: Posted, left_out: LeftOut) -> Self {
+        Self {
+            left_out,
+            voids_readings: posted == Posted::ReadingVoids,
+            erased: app.coordinator.erased(),
+            restricted: grant.restricted().map(|_| grant.clone()),
+        }
     }
 
-    /// Runs `parse`. If the body contains an erased tenant, runs `parse` again to locate that
-    /// tenant's items.
+    /// Runs `parse`. If the body contains an erased or forbidden tenant, runs `parse` again to
+    /// locate that tenant's items.
     #[inline]
-    pub(crate) fn apply(
+    pub(super) fn apply(
         &self,
         permit: &mut BodyPermit,
         findings: &mut Findings,
@@ -45,33 +60,11 @@ impl Validity {
             reserved_bytes += bytes;
             permit.take_for_errors(bytes)
         };
-        let parsed = parse(Rules {
-            invalid: self.invalid(&mut has_room),
-            erased: None,
-            findings: Some(findings),
-        });
-        let (Some((erased, grant)), Ok(items)) = (&self.erased, &parsed) else {
-            return parsed;
+        let items = parse(self.rules(&mut has_room, findings))?;
+        let Some((erased, forbidden)) = self.barred(&items) else {
+            return Ok(items);
         };
-        let groups = || items.tenants.iter().map(|group| &group.tenant);
-        if !groups().any(|group| erased.hides(group)) {
-            return parsed;
-        }
-        if grant
-            .check_all(groups().map(|group| group.tenant()))
-            .is_err()
-        {
-            // The caller rejects the post exactly as it does without an erased tenant.
-            return parsed;
-        }
-        // Invalid items are in no group, so their tenants were not checked against the key.
-        let accessible: Option<ErasedTenants> = grant.restricted().map(|_| {
-            let hidden = groups().filter(|group| erased.hides(group));
-            hidden
-                .filter_map(|group| TenantName::new(group.tenant().as_str()).ok())
-                .collect()
-        });
-        drop(parsed);
+        drop(items);
         // Reuse the memory that the first pass reserved for its errors.
         let mut has_room = |bytes: usize| {
             let reused = bytes.min(reserved_bytes);
@@ -79,17 +72,52 @@ impl Validity {
             reused == bytes || permit.take_for_errors(bytes - reused)
         };
         parse(Rules {
-            invalid: self.invalid(&mut has_room),
-            erased: Some(accessible.as_ref().unwrap_or(erased)),
-            findings: Some(findings),
+            erased: erased.as_deref(),
+            forbidden: Some(&forbidden),
+            ..self.rules(&mut has_room, findings)
         })
     }
 
-    fn invalid<'r>(&self, has_room: &'r mut dyn FnMut(usize) -> bool) -> Invalid<'r> {
-        if self.partial {
-            Invalid::IsLeftOut(has_room)
-        } else {
-            Invalid::RefusesAll
+    /// The erased and the forbidden tenants for a second pass, if the post needs one.
+    #[inline]
+    fn barred(&self, items: &Items) -> Option<(Option<Arc<ErasedTenants>>, BTreeSet<TenantName>)> {
+        let groups = || items.tenants.iter().map(|group| &group.tenant);
+        let erased = (self.erased.as_ref()).filter(|erased| groups().any(|it| erased.hides(it)));
+        let Some(grant) = &self.restricted else {
+            return erased.map(|erased| (Some(Arc::clone(erased)), BTreeSet::new()));
+        };
+        let leaves_out = self.left_out == LeftOut::InvalidAndForbidden;
+        if erased.is_none() && !leaves_out {
+            return None;
+        }
+        let forbidden = grant.forbidden(groups().map(|group| group.tenant()));
+        let forbidden = BTreeSet::from_iter(forbidden.map(TenantName::from));
+        if !forbidden.is_empty() && !leaves_out {
+            // The caller rejects the post exactly as it does without an erased tenant.
+            return None;
+        }
+        // Invalid items are in no group, so their tenants were not checked against the key.
+        let accessible = erased.map(|erased| {
+            let hidden = groups().filter(|group| erased.hides(group));
+            let hidden = hidden.map(|group| TenantName::from(group.tenant()));
+            Arc::new(hidden.filter(|name| !forbidden.contains(name)).collect())
+        });
+        (accessible.is_some() || !forbidden.is_empty()).then_some((accessible, forbidden))
+    }
+
+    fn rules<'r>(
+        &self,
+        has_room: &'r mut dyn FnMut(usize) -> bool,
+        findings: &'r mut Findings,
+    ) -> Rules<'r> {
+        let invalid = match self.left_out {
+            LeftOut::Nothing => Invalid::RefusesAll,
+            LeftOut::Invalid | LeftOut::InvalidAndForbidden => Invalid::IsLeftOut(has_room),
+        };
+        Rules {
+            voids_readings: self.voids_readings,
+            findings: Some(findings),
+            ..invalid.into()
         }
     }
 }

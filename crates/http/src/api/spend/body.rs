@@ -29,6 +29,10 @@ pub(super) const LIMITS_MAX: usize = 4;
 /// The end of a period without `to`.
 const OPEN_END: &str = "9999-01-01";
 
+const LIFTED_CAP: &str = "this cap is on the meter of a balance, so each purchase, as a negative \
+    amount, would lift it. Put the cap on a second meter that purchases leave out, or give it a \
+    where that purchases do not match";
+
 /// The most unknown fields that an error lists.
 const LISTED_FIELDS_MAX: usize = 8;
 /// The most characters of a name that an error shows.
@@ -301,6 +305,10 @@ pub(super) fn parse(
     let limits = fields.limits.iter().enumerate().map(|(at, raw)| {
         limit_of(raw, parts).map_err(|detail| invalid(&format!("/limits/{at}"), detail))
     });
-    let limits = limits.collect::<Result<_, _>>()?;
+    let limits: Vec<Limit> = limits.collect::<Result<_, _>>()?;
+    let is_lifted = |cap: &Limit| limits.iter().any(|balance| cap.is_lifted_by(balance));
+    if let Some(at) = limits.iter().position(is_lifted) {
+        return Err(invalid(&format!("/limits/{at}"), LIFTED_CAP));
+    }
     Ok(Spend::new(tenant, id, version, limits).keeping_id(app.keeps_reading_ids))
 }

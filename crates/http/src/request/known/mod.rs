@@ -48,8 +48,9 @@ parameters! {
     /// fields are ignored.
     VALUES = Param::new("values", || text().min_length(Some(1)).into());
     /// The fields that hold the dimensions: up to 8 comma-separated `[NAME=]PATH` entries, as in
-    /// `values`.
-    DIMENSIONS = Param::new("dimensions", || text().min_length(Some(1)).into());
+    /// `values`. Without this parameter, an object `dimensions` is read. If it is empty, the
+    /// readings have no dimensions.
+    DIMENSIONS = Param::new("dimensions", String::schema);
     /// The field that has the revision, instead of `revision`: a whole number, or a time, which
     /// stands for its Unix microseconds. A reading without it is invalid.
     REVISION_FIELD = Param::new("revision_field", String::schema).within(1, PATH_CHARS_MAX);
@@ -59,7 +60,8 @@ parameters! {
     POST_TZ = Param::new(TZ.name, String::schema);
     #[doc = "If `true`, the valid items of the body are accepted, and `errors` in the response \
         lists all other items. A line of NDJSON that is not JSON is one of those. A JSON document \
-        with a syntax error is rejected as a whole."]
+        with a syntax error is rejected as a whole. A tenant that the API key is not for gets 403, \
+        unless another parameter is given: then only its items are left out."]
     PARTIAL = Param::new("partial", bool::schema);
     #[doc = "If `true`, the valid events of the body are accepted, and `errors` in the response \
         lists all others, as for `POST /items`."]
