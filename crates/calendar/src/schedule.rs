@@ -127,6 +127,12 @@ pub enum ScheduleError {
         "the period has more than {BUCKETS_MAX} buckets: use a longer step, or a shorter range"
     )]
     TooMany,
+    /// The ends of a period without a zone show that its zone has changed the offset.
+    #[error(
+        "from and to have different offsets, so the boundaries between them are unknown: give tz, \
+         such as tz=Europe/Berlin"
+    )]
+    TwoOffsets,
     /// A rolling window has no step.
     #[error("window counts steps, so it needs one: add step=day, for example")]
     WindowWithoutStep,
@@ -182,9 +188,6 @@ pub struct Schedule {
 const LOCAL_MIDNIGHT: &str = "from looks like a local midnight that was turned into UTC, so later \
     boundaries may be hours or days off. Give tz, such as tz=Europe/Berlin; tz=UTC if UTC is \
     meant.";
-
-const TWO_OFFSETS: &str = "from and to have different offsets, and the boundaries between them \
-    have that of from. Give tz, such as tz=Europe/Berlin, to follow daylight saving time.";
 
 impl Schedule {
     /// Makes the buckets that are asked for, when the clock shows `now` Unix seconds.
@@ -255,9 +258,19 @@ impl Schedule {
         let offset = offset_of(asked.from);
         let zone = &offset.map_or_else(|| asked.zone.clone(), TimeZone::fixed);
         let schedule = Self::new_at(resolution, Asked { zone, ..asked }, now)?;
+        // Programs write the same instants in UTC, which says nothing about their zone.
+        let local = |offset: Option<Offset>| offset.filter(|offset| !offset.is_zero());
+        if let (Some(of_from), Some(of_to)) = (local(offset), local(asked.to.and_then(offset_of)))
+            && of_from != of_to
+            && has_calendar_steps(asked)
+            && schedule.boundaries.len() > 2
+        {
+            return Err(ScheduleError::TwoOffsets);
+        }
+        let in_utc = offset.filter(|offset| offset.is_zero());
         Ok(Self {
             zone: asked.zone.clone(),
-            warning: offset.and_then(|offset| doubt(asked, offset, &schedule.boundaries)),
+            warning: in_utc.and_then(|_| doubt(asked, &schedule.boundaries)),
             ..schedule
         })
     }
@@ -347,17 +360,13 @@ fn offset_of(text: &str) -> Option<Offset> {
     }
 }
 
-/// What suggests that a period without a zone needs one. Its `from` has `offset`.
-fn doubt(asked: Asked<'_>, offset: Offset, boundaries: &[Timestamp]) -> Option<&'static str> {
-    let has_calendar_steps = !matches!(asked.step, None | Some(Step::Quarter | Step::Hour));
+fn has_calendar_steps(asked: Asked<'_>) -> bool {
+    !matches!(asked.step, None | Some(Step::Quarter | Step::Hour))
+}
+
+/// What suggests that a period without a zone needs one. Its `from` is in UTC.
+fn doubt(asked: Asked<'_>, boundaries: &[Timestamp]) -> Option<&'static str> {
     let of_to = asked.to.map(offset_of);
-    if !offset.is_zero() {
-        // Programs write the same instants in UTC, which says nothing about their zone.
-        let differs = of_to
-            .flatten()
-            .is_some_and(|end_offset| end_offset != offset && !end_offset.is_zero());
-        return (has_calendar_steps && differs).then_some(TWO_OFFSETS);
-    }
     // Every local midnight is on a quarter-hour.
     let is_on_quarter =
         |boundary: &&Timestamp| boundary.as_millisecond() % (1_000 * QUARTER_SECONDS) == 0;
@@ -373,7 +382,7 @@ fn doubt(asked: Asked<'_>, offset: Offset, boundaries: &[Timestamp]) -> Option<&
     let crosses_change = minutes > 0
         && of_to.flatten().is_some()
         && [1, 23].map(|hours| hours * 60 * 60).contains(&to_later);
-    let is_doubtful = if has_calendar_steps {
+    let is_doubtful = if has_calendar_steps(asked) {
         begins_month || crosses_change || (has_months && is_east && from.day() >= 28)
     } else {
         begins_month && of_to == Some(None)

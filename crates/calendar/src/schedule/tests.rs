@@ -321,12 +321,6 @@ fn a_period_that_probably_lacks_its_zone_has_a_warning() {
         ("2025-03-14T23:00:00Z", june, "day", Some(LOCAL_MIDNIGHT)),
         ("2025-04-14T22:00:00Z", june, "day", None),
         ("1740783600", "2025-04-01", "", Some(LOCAL_MIDNIGHT)),
-        (
-            "2025-03-01T00:00+01:00",
-            "2025-05-01T00:00+02:00",
-            "day",
-            Some(TWO_OFFSETS),
-        ),
         ("2025-03-01T00:00+01:00", june, "month", None),
         ("2025-02-28T23:00:00Z", june, "", None),
         ("2025-02-28T23:00:00Z", june, "hour", None),
@@ -338,6 +332,26 @@ fn a_period_that_probably_lacks_its_zone_has_a_warning() {
             without_zone(from, to, step).warning(),
             warning,
             "{from} {step}"
+        );
+    }
+}
+
+#[test]
+fn boundaries_between_two_offsets_need_a_zone() {
+    let (from, april) = ("2025-03-01T00:00+01:00", "2025-04-01T00:00+02:00");
+    let asked = Asked {
+        from,
+        to: Some(april),
+        step: Some(Step::Day),
+        zone: &TimeZone::UTC,
+    };
+    let days = Schedule::following_from(asked, NOW);
+    assert!(matches!(days, Err(ScheduleError::TwoOffsets)));
+    // These have no boundary that depends on the zone.
+    for (step, boundaries) in [("", 2), ("month", 2), ("hour", 31 * 24)] {
+        assert_eq!(
+            without_zone(from, april, step).boundaries().len(),
+            boundaries
         );
     }
 }
