@@ -407,7 +407,18 @@ tests:
     input_series:
       - series: 'headcount_readings_conflicting_total{instance="a"}'
         values: '0x25 3x100'
+      - series: 'headcount_readings_outranked_total{instance="a"}'
+        values: '0x110 1x15'
     alert_rule_test:
+      - eval_time: 120m
+        alertname: HeadcountReadingsConflicting
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: a
+            exp_annotations:
+              summary: "a received readings that do not count as they were meant"
+              description: "An id was repeated with other content, or a correction has lost. headcount status names the tenants. Give each reading its own id, and each correction a greater revision."
       - eval_time: 20m
         alertname: HeadcountReadingsConflicting
       - eval_time: 100m
@@ -419,8 +430,8 @@ tests:
               severity: warning
               instance: a
             exp_annotations:
-              summary: "a received readings that repeat an id with other values or dimensions"
-              description: "Only one version counts. The log names a tenant. Give each reading its own id, and each correction a greater revision."
+              summary: "a received readings that do not count as they were meant"
+              description: "An id was repeated with other content, or a correction has lost. headcount status names the tenants. Give each reading its own id, and each correction a greater revision."
   - interval: 1m
     input_series:
       - series: 'headcount_api_key_expiry_timestamp_seconds{instance="a"}'

@@ -162,12 +162,12 @@ groups:
           summary: "{{ $labels.instance }} refuses or leaves out items: {{ $labels.reason }}"
           description: "headcount status has the tenants and the remedy. Fix the sender, then post the items again."
       - alert: HeadcountReadingsConflicting
-        expr: increase(headcount_readings_conflicting_total[1h]) > 0
+        expr: increase(headcount_readings_conflicting_total[1h]) > 0 or increase(headcount_readings_outranked_total[1h]) > 0
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} received readings that repeat an id with other values or dimensions"
-          description: "Only one version counts. The log names a tenant. Give each reading its own id, and each correction a greater revision."
+          summary: "{{ $labels.instance }} received readings that do not count as they were meant"
+          description: "An id was repeated with other content, or a correction has lost. headcount status names the tenants. Give each reading its own id, and each correction a greater revision."
       - alert: HeadcountKeyExpiring
         expr: headcount_api_key_expiry_timestamp_seconds - time() < 14 * 86400
         labels:

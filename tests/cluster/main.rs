@@ -29,6 +29,7 @@ mod full_disk;
 mod kinds;
 mod lagging;
 mod lock_owner;
+mod lost_corrections;
 mod operations;
 mod pacing;
 mod panics;

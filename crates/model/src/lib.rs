@@ -42,6 +42,7 @@ pub use reading::digest::*;
 pub use reading::distinct::*;
 pub use reading::list::*;
 pub use reading::meters::*;
+pub use reading::misses::*;
 pub use reading::page::*;
 pub use reading::question::*;
 pub use reading::totals::*;

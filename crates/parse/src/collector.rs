@@ -9,7 +9,6 @@ use crate::found::Body;
 use crate::options::{Format, Layout, Rules};
 use crate::outcome::{Items, ParseError};
 use crate::plain::Scanner;
-use headcount_model::GroupedItems;
 
 /// One element of the body, before it is validated.
 pub(crate) enum RawItem<Fields> {
@@ -62,8 +61,8 @@ pub(crate) trait Shape {
     /// Discards the collected elements.
     fn clear(&mut self);
 
-    /// Returns the collected elements.
-    fn into_groups(self) -> GroupedItems;
+    /// Returns the collected elements, without their number and errors.
+    fn into_items(self) -> Items;
 }
 
 /// Collects valid items, and errors.
@@ -168,9 +167,9 @@ impl<'r, S: Shape> Collector<'r, S> {
         self.shape.end(&mut self.faults);
         let (invalid_items, left_out) = self.faults.finish(self.read)?;
         Ok(Items {
-            tenants: self.shape.into_groups(),
             count: self.read - invalid_items,
             left_out,
+            ..self.shape.into_items()
         })
     }
 }

@@ -14,13 +14,14 @@ use crate::collector::Shape;
 use crate::faults::{Faults, ItemLocation, REPEATED, When};
 use crate::item::{ItemFields, ItemShape};
 use crate::json::{Field, FieldName, Written, field_of_json, next_name};
+use crate::outcome::Items;
 use crate::plain::Scanner;
 use crate::zoned::without_zone;
 use crate::{ItemError, Reason};
 use headcount_calendar::{
     Numbers, TimeError, event_quarter, parse_instant_in, parse_instant_ms, parse_unix,
 };
-use headcount_model::{GroupedItems, Grouper, Quarter};
+use headcount_model::{Grouper, Quarter};
 
 /// Why an event must not have a field `value`.
 pub(crate) const NOT_SUMMED: &str = "is not supported: ids are counted, and nothing is summed. \
@@ -240,7 +241,7 @@ impl Shape for EventShape {
         self.sightings = Grouper::default();
     }
 
-    fn into_groups(self) -> GroupedItems {
-        self.sightings.finish()
+    fn into_items(self) -> Items {
+        self.sightings.finish().into()
     }
 }

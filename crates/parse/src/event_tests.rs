@@ -35,7 +35,7 @@ pub(super) fn events(events: &[(&str, &str, i64)]) -> Items {
     Items {
         tenants: events.iter().map(group).collect::<Vec<_>>().into(),
         count: events.len(),
-        left_out: Vec::new(),
+        ..Items::default()
     }
 }
 

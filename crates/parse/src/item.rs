@@ -9,8 +9,9 @@ use crate::collector::Shape;
 use crate::faults::{Faults, ItemLocation, When};
 use crate::ignored::Ignored;
 use crate::json::{Field, FieldName, field, next_name};
+use crate::outcome::Items;
 use crate::plain::Scanner;
-use headcount_model::{CheckedTenant, GroupedItems, Grouper, Quarter, check_item_id};
+use headcount_model::{CheckedTenant, Grouper, Quarter, check_item_id};
 
 /// Parses items, and collects them by tenant.
 pub(crate) struct ItemShape {
@@ -125,7 +126,7 @@ impl Shape for ItemShape {
         self.items = Grouper::default();
     }
 
-    fn into_groups(self) -> GroupedItems {
-        self.items.finish()
+    fn into_items(self) -> Items {
+        self.items.finish().into()
     }
 }

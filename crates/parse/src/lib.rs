@@ -57,6 +57,7 @@ pub use crate::options::{Dated, Format, Invalid, Layout, PATH_CHARS_MAX, Rules, 
 pub use crate::outcome::{ERASED, INVALID_ITEMS_MAX, ItemError, Items, ParseError};
 pub use crate::path::{IsAlike, value_at};
 pub use crate::reading::embedded::{EmbeddedReading, ValidReading};
+pub use crate::reading::posted::{PostedReading, Rival};
 pub use crate::reading::{Mapping, ReadingRules};
 
 /// Parses a JSON body: one item, or an array of at most `items_max` items.

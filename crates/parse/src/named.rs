@@ -13,8 +13,9 @@ use crate::ignored::Ignored;
 use crate::item::checked_id;
 use crate::json::{Field, Written, next_name};
 use crate::options::{Layout, Timing};
+use crate::outcome::Items;
 use crate::path::Search;
-use headcount_model::{CheckedTenant, GroupedItems, Grouper, Quarter};
+use headcount_model::{CheckedTenant, Grouper, Quarter};
 
 /// Reads items by a [`Layout`], and keeps them.
 pub(crate) struct NamedShape<'l> {
@@ -150,7 +151,7 @@ impl Shape for NamedShape<'_> {
         self.items = Grouper::default();
     }
 
-    fn into_groups(self) -> GroupedItems {
-        self.items.finish()
+    fn into_items(self) -> Items {
+        self.items.finish().into()
     }
 }

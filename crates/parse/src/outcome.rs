@@ -5,6 +5,7 @@
 use serde::Serialize;
 use thiserror::Error;
 
+use crate::reading::posted::PostedReading;
 use headcount_model::GroupedItems;
 use headcount_model::plural::counted;
 
@@ -74,4 +75,15 @@ pub struct Items {
     /// The errors of the items that were left out, in their order; see
     /// [`crate::Invalid::IsLeftOut`].
     pub left_out: Vec<ItemError>,
+    /// If the items are readings, each of them, in their order.
+    pub readings: Vec<PostedReading>,
+}
+
+impl From<GroupedItems> for Items {
+    fn from(tenants: GroupedItems) -> Self {
+        Self {
+            tenants,
+            ..Self::default()
+        }
+    }
 }

@@ -4,6 +4,7 @@
 //! fields, an unknown field is an error: it may be a typo for a field that should have counted.
 
 pub(crate) mod embedded;
+pub(crate) mod posted;
 
 use std::borrow::Cow;
 
@@ -11,6 +12,7 @@ use serde::de::MapAccess;
 use serde_json::value::RawValue;
 use smallvec::SmallVec;
 
+use self::posted::{PostedReading, find_rivals};
 use crate::cloud_event::{Attributes, CloudEventShape};
 use crate::collector::Shape;
 use crate::event::{Clock, OTHER_TYPE};
@@ -22,7 +24,7 @@ use crate::named::{checked_tenant, tenant_of};
 use crate::path::Search;
 use crate::plain::Scanner;
 use crate::zoned::without_zone;
-use crate::{Layout, Reason};
+use crate::{Items, Layout, Reason};
 use headcount_calendar::parse_time_us;
 use headcount_model::{
     CheckedTenant, DIMENSIONS_MAX, Decimal, GroupName, GroupedItems, ItemHash, REVISION_MAX,
@@ -80,11 +82,11 @@ pub(crate) struct ReadingShape<'r> {
     is_usual: bool,
     /// The valid readings. Their ids are hashed in one batch at the end.
     kept: Vec<TenantItems>,
+    /// The index of each kept reading, and whether its revision is above 0.
+    places: Vec<(usize, bool)>,
     weight: usize,
     /// For each path of the mapping, whether a kept reading has it, even as a null.
     is_found: Vec<bool>,
-    /// The index of the first kept reading.
-    first: usize,
 }
 
 #[derive(Default)]
@@ -116,9 +118,9 @@ impl<'r> ReadingShape<'r> {
             cloud_events: are_cloud_events.then(|| CloudEventShape::new(rules.clock().now)),
             is_usual: rules.is_strict() && !are_cloud_events,
             kept: Vec::new(),
+            places: Vec::new(),
             weight: 0,
             is_found: vec![false; rules.mapping.paths().count()],
-            first: 0,
         }
     }
 
@@ -418,9 +420,8 @@ impl Shape for ReadingShape<'_> {
                 .for_each(|attributes| attributes.note(&name, json));
             fields.has_specversion |= name == "specversion";
             let searches = usual.iter_mut().chain([&mut time]).chain(&mut mapped);
-            let look = |is_known, search: &mut Search<'_, 'de>| {
-                search.look(&name, json.get()) | is_known
-            };
+            let look =
+                |is_known, search: &mut Search<'_, 'de>| search.look(&name, json.get()) | is_known;
             if searches.fold(false, look) {
                 continue;
             }
@@ -493,9 +494,8 @@ impl Shape for ReadingShape<'_> {
                 hashes: [ItemHash([0; _])].into(),
             };
             self.weight += reading.readings_weight();
-            if self.kept.is_empty() {
-                self.first = place.index;
-            }
+            let is_revised = fields.revision != Written::Missing && version.parts().revision > 0;
+            self.places.push((place.index, is_revised));
             self.kept.push(reading);
             for (is_found, field) in self.is_found.iter_mut().zip(&fields.mapped) {
                 *is_found |= !matches!(field, Written::Missing);
@@ -538,24 +538,36 @@ impl Shape for ReadingShape<'_> {
             name: missing.join(", ").into(),
             sign: Sign::Name,
         };
-        for reading in &self.kept {
-            let (place, tenant) = (ItemLocation::alone(self.first), reading.tenant.tenant());
+        for (reading, (index, _)) in self.kept.iter().zip(&self.places) {
+            let (place, tenant) = (ItemLocation::alone(*index), reading.tenant.tenant());
             faults.warn(Reason::MISSING_PATH, place, tenant, Some(&paths));
         }
     }
 
     fn clear(&mut self) {
-        (self.kept, self.weight) = (Vec::new(), 0);
+        (self.kept, self.places, self.weight) = (Vec::new(), Vec::new(), 0);
         self.is_found.fill(false);
     }
 
-    fn into_groups(mut self) -> GroupedItems {
+    fn into_items(mut self) -> Items {
         let ids = self.kept.iter().map(|reading| reading.tenant.reading_id());
         let hashes = ItemHash::of_ids(ids.map(Option::unwrap_or_default));
-        for (reading, hash) in self.kept.iter_mut().zip(hashes) {
+        let mut readings = Vec::with_capacity(self.kept.len());
+        for ((reading, hash), (index, _)) in self.kept.iter_mut().zip(hashes).zip(&self.places) {
             reading.hashes[0] = hash;
+            readings.push(PostedReading {
+                index: *index,
+                group: reading.tenant.clone(),
+                hash,
+                rival: None,
+            });
         }
-        self.kept.into()
+        let revised = (readings.iter_mut().zip(&self.places)).filter(|(_, (_, revised))| *revised);
+        find_rivals(revised.map(|(reading, _)| reading).collect());
+        Items {
+            readings,
+            ..GroupedItems::from(self.kept).into()
+        }
     }
 }
 

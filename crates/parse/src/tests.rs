@@ -32,7 +32,7 @@ pub(super) fn items(groups: &[(&str, &[&str])]) -> Items {
     Items {
         count: tenants.iter().map(|group| group.hashes.len()).sum(),
         tenants: tenants.into(),
-        left_out: Vec::new(),
+        ..Items::default()
     }
 }
 

@@ -39,7 +39,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use headcount_model::plural::counted;
-use headcount_model::{ErasedTenants, Growth, Horizon};
+use headcount_model::{Conflict, ErasedTenants, Growth, Horizon};
 
 /// A counter that answers queries of the type `Q`.
 pub trait Answers<Q: Query>: Send + Sync {
@@ -302,6 +302,9 @@ pub struct Status {
     /// Readings that contradicted a known version, in this incarnation.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub conflicts: u64,
+    /// The conflicts of the last day, in this incarnation.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub recent_conflicts: Vec<RecentConflicts>,
     /// Readings of all tenants, voided or not. Release 0.5 omits this field and the next two.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub readings: Option<u64>,
@@ -325,6 +328,19 @@ pub struct Status {
     /// The counter's version; empty if its release does not report one.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub version: String,
+}
+
+/// A tenant's readings with one kind of conflict.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecentConflicts {
+    /// The kind.
+    pub conflict: Conflict,
+    /// `None` stands for all tenants that the counter has no room to name.
+    pub tenant: Option<String>,
+    /// The number of readings.
+    pub readings: u64,
+    /// Time since the last one, in milliseconds.
+    pub last_ms_ago: u64,
 }
 
 impl Status {

@@ -124,6 +124,8 @@ metrics! {
         "Changes to stored readings: a greater revision, another meter, an earlier time or a void";
     READINGS_CONFLICTING: Counter "headcount_readings_conflicting_total" [],
         "Readings that repeated an id, a revision and a meter with other values or dimensions";
+    CORRECTIONS_LOST: Counter "headcount_readings_outranked_total" [],
+        "Corrections that do not count, because their id has a greater revision or is voided";
     READINGS_EXPIRED: Counter "headcount_readings_expired_total" [],
         "Posted readings that were dated before the horizon, and so do not count";
     COMMIT_SECONDS: Histogram "headcount_commit_duration_seconds" [],

@@ -4,6 +4,7 @@
 //! Invariant: each sentence of docs/reference/api.md has a test here or in `reads`.
 
 pub(crate) mod bodies;
+mod conflicts;
 pub(crate) mod distinct;
 pub(crate) mod edge;
 pub(crate) mod events;
@@ -372,6 +373,7 @@ async fn numbers_in_the_description_name_their_width() {
         // These count the items or lines of one body, so the default of 32 bits holds them.
         "Accepted/properties/accepted",
         "Fault/properties/index",
+        "ReadingConflict/properties/index",
         // These stand for the string of their digits, and may exceed every width.
         "Event/properties/id/oneOf/1",
         "Event/properties/tenant/oneOf/1",

@@ -22,7 +22,7 @@ fn receipt(partition: u16, sequence: u64, new: Option<u64>) -> Result<Receipt, W
     Ok(Receipt {
         token,
         new,
-        misses: Default::default(),
+        misses: Vec::new(),
     })
 }
 

@@ -14,7 +14,7 @@ use crate::pacing::{Paced, Pacer};
 use crate::write::admission::{Origin, Ticket};
 use crate::{Receipt, Sender, WriteError};
 use headcount_log::wire::{VERSION_EXTENDED, version_to_agree};
-use headcount_model::{Epoch, GroupedItems, Misses, Partition, Token, TokenEntries};
+use headcount_model::{Epoch, GroupedItems, Partition, Token, TokenEntries};
 use headcount_telemetry as telemetry;
 
 /// A post's items in one partition.
@@ -209,14 +209,14 @@ pub(super) fn combined(
 ) -> Result<Receipt, WriteError> {
     let (all, mut rejected) = (written.len(), Vec::new());
     let (mut sequences, mut new) = (TokenEntries::new(), Some(0));
-    let mut misses = Misses::default();
+    let mut misses = Vec::new();
     for (partition, outcome) in written {
         match outcome {
             Ok(receipt) => {
                 let of_part = receipt.token.sequences.into_iter();
                 sequences.extend(of_part.map(|(_, sequence)| (partition, sequence)));
                 new = new.zip(receipt.new).map(|(sum, new)| sum + new);
-                misses += receipt.misses;
+                misses.extend(receipt.misses);
             }
             Err(error) if error.is_rejection() => rejected.push(error),
             Err(unknown) => return Err(unknown),

@@ -24,8 +24,8 @@ use crate::shutdown::Shutdown;
 use crate::{CoordinatorOptions, WriteError};
 use headcount_log::{AppendError, Log, batch_bytes, parts, tenant_bytes};
 use headcount_model::{
-    Acceptance, Batch, BatchId, GroupedItems, Misses, NewItems, Sequence, Shares, TenantItems,
-    only_erases,
+    Acceptance, Batch, BatchId, GroupedItems, MissedReading, NewItems, Sequence, Shares,
+    TenantItems, only_erases,
 };
 use headcount_runtime::clock::now_ms;
 use headcount_runtime::supervisor::{Ended, Supervisor, Task};
@@ -62,13 +62,13 @@ struct PendingPayload {
 }
 
 /// The outcome of a payload that is durable.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Durable {
     pub sequence: Sequence,
     /// The number of the payload's items that were new, if the log reports it.
     pub new: Option<u64>,
     /// Readings that may not count as sent. Meaningful only if `new` is `Some`.
-    pub misses: Misses,
+    pub misses: Vec<MissedReading>,
 }
 
 /// Handle of the batcher of one partition; cheap to clone.

@@ -23,7 +23,7 @@ use barriers::Barriers;
 use batcher::{Batcher, Durable, Payload};
 use headcount_log::Log;
 use headcount_model::{
-    BarrierEpochs, BatchId, Epoch, GroupedItems, Misses, Partition, Partitioning, Token,
+    BarrierEpochs, BatchId, Epoch, GroupedItems, MissedReading, Partition, Partitioning, Token,
     TokenEntries, item_count,
 };
 use headcount_runtime::supervisor::Supervisor;
@@ -133,7 +133,7 @@ pub struct Receipt {
     /// several concurrent posts contain the same new item, only one of them counts it.
     pub new: Option<u64>,
     /// The post's readings that may not count as sent. Meaningful only if `new` is `Some`.
-    pub misses: Misses,
+    pub misses: Vec<MissedReading>,
 }
 
 /// The appending half of a coordinator.
@@ -246,7 +246,7 @@ impl Writer {
             return Ok(Receipt {
                 token: Token { epoch, sequences },
                 new: self.tells_new.then_some(0),
-                misses: Misses::default(),
+                misses: Vec::new(),
             });
         }
         let admitted = self.admit(origin, &items);
@@ -309,14 +309,14 @@ impl Writer {
 
     #[inline]
     fn receipt(&self, parts: &[(Partition, Durable)]) -> Receipt {
-        let (epoch, mut misses) = (self.epoch, Misses::default());
+        let (epoch, mut misses) = (self.epoch, Vec::new());
         let sequences = parts
             .iter()
             .map(|(of, durable)| (*of, durable.sequence))
             .collect();
         parts
             .iter()
-            .for_each(|(_, durable)| misses += durable.misses);
+            .for_each(|(_, durable)| misses.extend_from_slice(&durable.misses));
         Receipt {
             token: Token { epoch, sequences },
             new: parts.iter().map(|(_, durable)| durable.new).sum(),

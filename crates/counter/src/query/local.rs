@@ -272,6 +272,7 @@ impl<R: StoreReader> Replica for LocalCounter<R> {
             memory_bytes: stats.memory_bytes,
             memory_wanted_bytes: stats.memory_wanted_bytes.unwrap_or(0),
             conflicts: stats.conflicts,
+            recent_conflicts: self.progress.conflicts(),
             readings: Some(committed.reading_ids()),
             corrections: Some(task.corrections),
             disk_free_bytes: stats.disk_free_bytes,

@@ -3,6 +3,7 @@
 //! Invariant: nothing here changes the store.
 
 pub(crate) mod answer;
+mod conflicts;
 pub(crate) mod erasure;
 pub(crate) mod local;
 pub(crate) mod progress;

@@ -11,8 +11,13 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::conflicts::{ConflictTable, conflicts_of};
 use super::waiting::Waiters;
-use headcount_model::{BatchId, Epoch, LossId, Partition, Sequence};
+use headcount_model::{
+    Batch, BatchId, Conflict, Epoch, LossId, MissedReading, Partition, Sequence,
+};
+use headcount_rpc::RecentConflicts;
+use headcount_telemetry as telemetry;
 
 /// The task's statistics since the process started.
 #[derive(Debug, Clone, Copy, Default)]
@@ -110,6 +115,7 @@ struct Shared {
     last_catch_up: Mutex<Option<(String, Instant)>>,
     problem: OnceLock<String>,
     full: Mutex<Option<String>>,
+    conflicts: Mutex<ConflictTable>,
 }
 
 /// The task's handle to the shared state. Dropping it tells all waiters that the task has ended.
@@ -133,6 +139,7 @@ impl Progress {
             last_catch_up: Mutex::default(),
             problem: OnceLock::new(),
             full: Mutex::default(),
+            conflicts: Mutex::default(),
         });
         let watching = Watching(Arc::clone(&shared));
         (Self(shared), watching)
@@ -149,6 +156,22 @@ impl Progress {
             }
             drop(seen);
             self.0.waiters.wake_for_barriers(barriers);
+        }
+    }
+
+    /// Records the conflicts among the misses of a batch.
+    #[cold]
+    pub(crate) fn note_conflicts(&self, batch: &Batch, misses: &[(usize, MissedReading)]) {
+        let mut conflicts = conflicts_of(batch, misses);
+        conflicts.sort_unstable();
+        let (mut table, now) = (self.0.conflicts.lock(), Instant::now());
+        for same in conflicts.chunk_by(PartialEq::eq) {
+            let ((conflict, tenant), readings) = (same[0], same.len() as u64);
+            table.add(conflict, tenant, readings, now);
+            // The store counts the conflicting ones.
+            if conflict != Conflict::Conflicting {
+                telemetry::count(telemetry::CORRECTIONS_LOST, readings);
+            }
         }
     }
 
@@ -226,6 +249,11 @@ impl Watching {
     /// The task's current statistics.
     pub(crate) fn stats(&self) -> TaskStats {
         *self.0.stats.lock()
+    }
+
+    /// The last day's conflicts.
+    pub(crate) fn conflicts(&self) -> Vec<RecentConflicts> {
+        self.0.conflicts.lock().entries(Instant::now())
     }
 
     /// How far the counter is behind, in milliseconds: how long the last batch waited for its

@@ -7,8 +7,8 @@
 use std::collections::HashMap;
 
 use headcount_model::{
-    Acceptance, Batch, BatchId, GroupKind, Miss, NewBits, NewItems, TenantItems, Verdict,
-    first_kind, item_count,
+    Acceptance, Batch, BatchId, GroupKind, GroupName, ItemHash, MissedReading, NewBits, NewItems,
+    TenantItems, Verdict, first_kind, item_count,
 };
 use headcount_store::{Store, StoreError};
 
@@ -79,7 +79,7 @@ pub fn apply(store: &mut impl Store, batch: &Batch) -> Result<(Applied, NewItems
 }
 
 /// The readings of the batch just inserted that may not take effect as sent, by index.
-fn misses(store: &mut impl Store, batch: &Batch) -> Vec<(usize, Miss)> {
+fn misses(store: &mut impl Store, batch: &Batch) -> Vec<(usize, MissedReading)> {
     let misses = store.take_misses();
     if misses.is_empty() {
         return Vec::new();
@@ -90,8 +90,12 @@ fn misses(store: &mut impl Store, batch: &Batch) -> Vec<(usize, Miss)> {
     let misses = HashMap::<_, _>::from_iter(misses);
     let groups = batch.tenants().iter();
     let items = groups.flat_map(|group| group.hashes.iter().map(|hash| (&group.tenant, hash)));
-    let found = items.enumerate();
-    (found.filter_map(|(index, item)| Some((index, *misses.get(&item)?)))).collect()
+    let missed = |(index, (group, hash)): (usize, (&GroupName, &ItemHash))| {
+        let miss = *misses.get(&(group, hash))?;
+        let (group, hash) = (group.clone(), *hash);
+        Some((index, MissedReading { group, hash, miss }))
+    };
+    items.enumerate().filter_map(missed).collect()
 }
 
 /// Splits the groups of a batch into deletions (horizons, erasure marks and voids) and the rest.

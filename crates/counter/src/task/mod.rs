@@ -283,6 +283,10 @@ impl<S: Store, D: Deliveries> CounterTask<S, D> {
         let pending = &mut self.pending;
         for batch in batches {
             let (applied, new) = apply::apply(&mut self.store, batch)?;
+            // A redelivered correction meets the revisions that came after it.
+            if applied != Applied::Skipped && !new.misses.is_empty() {
+                self.progress.note_conflicts(batch, &new.misses);
+            }
             self.deliveries.tell(batch.id(), new);
             match applied {
                 Applied::Barrier => pending.barriers.push(batch.id()),

@@ -4,6 +4,7 @@
 //! Invariant: reports contain no ids or values of items. A tenant is recorded only if the posting
 //! key may access it, so that no key can add entries for other keys' tenants.
 
+mod conflicts;
 mod table;
 
 use std::time::Instant;
@@ -14,6 +15,8 @@ use self::table::{FlaggedCount, FlaggedTable, Subject};
 pub(crate) use self::table::{Outcome, Row, Viewer};
 use crate::error::Problem;
 use crate::request::grant::Grant;
+use headcount_coordinator::CounterInfo;
+use headcount_model::Conflict;
 use headcount_parse::{ByReason, Findings, Reason};
 use headcount_telemetry as telemetry;
 
@@ -132,9 +135,19 @@ impl Flagged {
         }
     }
 
-    /// What `viewer` may see.
-    pub(crate) fn rows(&self, viewer: Viewer<'_>) -> Vec<Row> {
-        self.0.lock().rows(viewer, Instant::now())
+    /// Notes a correction that has lost to a reading before it in its own post. The counters do
+    /// not know that order.
+    #[cold]
+    pub(crate) fn outranked(&self, grant: &Grant, tenant: &str) {
+        telemetry::count(telemetry::CORRECTIONS_LOST, 1);
+        let subject = conflicts::subject(Conflict::Outranked, Some(tenant));
+        self.add(grant, subject, &FlaggedCount::of_items(1, None));
+    }
+
+    /// What `viewer` may see, with the conflicts that `counters` report.
+    pub(crate) fn rows(&self, viewer: Viewer<'_>, counters: &[CounterInfo]) -> Vec<Row> {
+        let conflicts = conflicts::entries(counters);
+        self.0.lock().rows(viewer, &conflicts, Instant::now())
     }
 
     #[cold]
@@ -172,17 +185,20 @@ impl Flagged {
             (0, posts) => count_posts(reason, posts),
             (items, _) => count_items(outcome, reason, items),
         }
-        let key = grant.key().map(|key| key.name.as_str());
         let subject = Subject {
             outcome,
             reason,
             tenant: tenant.map(str::to_owned),
-            key: key.map(str::to_owned),
+            key: grant.key().map(|key| key.name.clone()),
         };
-        let due = self
-            .0
-            .lock()
-            .add(grant.sender(), subject, &tally, Instant::now());
+        self.add(grant, subject, &tally);
+    }
+
+    /// Adds to the table, and logs if a line is due.
+    fn add(&self, grant: &Grant, subject: Subject, tally: &FlaggedCount) {
+        let (outcome, reason, tenant) = (subject.outcome, subject.reason, subject.tenant.clone());
+        let key = grant.key().map(|key| key.name.as_str());
+        let due = (self.0.lock()).add(grant.sender(), subject, tally, Instant::now());
         if let Some(FlaggedCount {
             items,
             posts,

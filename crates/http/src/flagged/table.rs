@@ -31,7 +31,7 @@ pub(crate) enum Outcome {
     Refused,
     /// The items were skipped, and the rest of the post was accepted because of `partial`.
     LeftOut,
-    /// The items count, but perhaps not as the sender expects.
+    /// The items were accepted, but perhaps do not count as the sender expects.
     Warned,
 }
 
@@ -119,6 +119,11 @@ pub(crate) struct Row {
 pub(crate) struct Viewer<'k>(pub Option<&'k AccessKey>);
 
 impl Viewer<'_> {
+    /// Whether the viewer may see anything but its own posts.
+    pub(crate) fn sees_others(self) -> bool {
+        (self.0).is_none_or(|key| key.may(Scope::Read) || key.may(Scope::Metrics))
+    }
+
     /// Returns `None` if the entry is hidden from the viewer, and otherwise the tenant to show. A
     /// key sees its own posts.
     fn sees(self, subject: &Subject) -> Option<Option<&str>> {
@@ -243,27 +248,35 @@ impl FlaggedTable {
         }
     }
 
-    /// The rows that `viewer` may see: the worst outcome first, then the most recent.
-    pub(super) fn rows(&self, viewer: Viewer<'_>, now: Instant) -> Vec<Row> {
+    /// The rows that `viewer` may see: the worst outcome first, then the most recent. `others` are
+    /// further entries, each with the age of its last item.
+    pub(super) fn rows(
+        &self,
+        viewer: Viewer<'_>,
+        others: &[(Subject, FlaggedCount, Duration)],
+        now: Instant,
+    ) -> Vec<Row> {
+        let own = (self.entries.iter()).map(|(subject, it)| (subject, &it.count, now - it.last));
+        let others = (others.iter()).map(|(subject, count, age)| (subject, count, *age));
         let mut merged = BTreeMap::new();
-        for (subject, Entry { count, last, .. }) in &self.entries {
-            if let (Some(tenant), true) = (viewer.sees(subject), now - *last < RETENTION) {
+        for (subject, count, age) in own.chain(others) {
+            if let (Some(tenant), true) = (viewer.sees(subject), age < RETENTION) {
                 let of = (subject.outcome, subject.reason, tenant);
-                let (sum, latest) = merged.entry(of).or_insert((FlaggedCount::default(), *last));
+                let (sum, least) = merged.entry(of).or_insert((FlaggedCount::default(), age));
                 sum.add(count);
-                *latest = (*latest).max(*last);
+                *least = age.min(*least);
             }
         }
         let rows = merged
             .into_iter()
-            .map(|((outcome, reason, tenant), (sum, last))| Row {
+            .map(|((outcome, reason, tenant), (sum, age))| Row {
                 outcome,
                 reason: reason.name,
                 tenant: tenant.map(str::to_owned),
                 items: sum.items,
                 posts: sum.posts,
                 field: sum.field,
-                last_ms_ago: (now - last).as_millis() as u64,
+                last_ms_ago: age.as_millis() as u64,
                 advice: reason.advice,
             });
         let mut rows = Vec::from_iter(rows);
@@ -328,7 +341,7 @@ mod tests {
                 add_from(sender, &mut table, &tenant, 1, now);
             }
         }
-        let rows = table.rows(Viewer(None), start + 5 * LOG_INTERVAL);
+        let rows = table.rows(Viewer(None), &[], start + 5 * LOG_INTERVAL);
         let tenants = || rows.iter().filter_map(|row| row.tenant.as_deref());
         let named = |sender| tenants().filter(|name| name.starts_with(sender)).count();
         assert_eq!(['1', '2', '3'].map(named), [20, 490, 490]);
@@ -341,15 +354,15 @@ mod tests {
         for tenant in 0..2 * ENTRIES_MAX {
             add(&mut table, &tenant.to_string(), 1, start);
         }
-        let rows = table.rows(Viewer(None), start);
+        let rows = table.rows(Viewer(None), &[], start);
         assert_eq!(rows.len(), ENTRIES_MAX + 1);
         assert_eq!(
             rows.iter().map(|row| row.items).sum::<u64>(),
             2 * ENTRIES_MAX as u64
         );
-        assert_eq!(table.rows(Viewer(None), start + RETENTION), []);
+        assert_eq!(table.rows(Viewer(None), &[], start + RETENTION), []);
         add(&mut table, "new", 1, start + RETENTION);
-        let rows = table.rows(Viewer(None), start + RETENTION);
+        let rows = table.rows(Viewer(None), &[], start + RETENTION);
         assert_eq!(
             Vec::from_iter(rows.iter().map(|row| row.tenant.as_deref())),
             [Some("new")]

@@ -252,6 +252,12 @@ impl GroupName {
         split_reading(&self.0)
     }
 
+    /// The parts of the version in a group of readings; `None` for voids and other groups.
+    #[must_use]
+    pub fn parts(&self) -> Option<VersionParts<'_>> {
+        VersionParts::of(self.reading_texts()?.0)
+    }
+
     /// The text of a reading's id, if the name embeds it.
     #[inline]
     #[must_use]

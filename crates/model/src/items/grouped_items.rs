@@ -11,7 +11,7 @@ use smallvec::{SmallVec, smallvec};
 
 use super::name_order::each_ascending;
 use crate::reading::meters_in;
-use crate::{GroupKind, GroupName, ItemHash, Miss, Misses, Partition, Partitioning, Version};
+use crate::{GroupKind, GroupName, ItemHash, MissedReading, Partition, Partitioning, Version};
 
 /// Hashes of items. One hash is stored inline, without an allocation, because a tenant often has
 /// only one item in a batch.
@@ -275,7 +275,7 @@ pub struct NewItems {
     /// Which items are new, if the batch [has items of several posts](crate::Batch::unmarked).
     pub marks: NewBits,
     /// The readings that may not count as they were sent, by their indexes in the batch, ascending.
-    pub misses: Vec<(usize, Miss)>,
+    pub misses: Vec<(usize, MissedReading)>,
 }
 
 /// Which post each item of a batch belongs to.
@@ -306,17 +306,17 @@ impl Shares {
 
     /// Returns the misses of each post, or an empty vector if the batch has none.
     #[must_use]
-    pub fn misses_of_posts(&self, new: &NewItems) -> Vec<Misses> {
+    pub fn misses_of_posts(&self, new: &NewItems) -> Vec<Vec<MissedReading>> {
         if new.misses.is_empty() {
             return Vec::new();
         }
-        let mut of_posts = vec![Misses::default(); self.posts];
+        let mut of_posts = vec![Vec::new(); self.posts];
         let (mut runs, mut post, mut end) = (self.runs.iter(), 0, 0);
-        for &(index, miss) in &new.misses {
-            while let Some(&(next, items)) = (index >= end).then(|| runs.next()).flatten() {
+        for (index, missed) in &new.misses {
+            while let Some(&(next, items)) = (*index >= end).then(|| runs.next()).flatten() {
                 (post, end) = (next as usize, end + items as usize);
             }
-            of_posts[post].count(miss);
+            of_posts[post].push(missed.clone());
         }
         of_posts
     }

@@ -14,6 +14,7 @@ pub(crate) mod digest;
 pub(crate) mod distinct;
 pub(crate) mod list;
 pub(crate) mod meters;
+pub(crate) mod misses;
 pub(crate) mod page;
 pub(crate) mod question;
 pub(crate) mod totals;

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
+use super::misses::Miss;
 use super::{VALUES_MAX, Version, VersionParts};
 use crate::Horizon;
 
@@ -72,53 +73,6 @@ impl Winners {
             Some((_, meters)) if *meters > 1 => *meters -= 1,
             _ => _ = self.by_text.remove(version.as_str()),
         }
-    }
-}
-
-/// Why a posted reading may not count as it was sent.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Miss {
-    /// The id already has this revision, with a different value or different dimensions.
-    Conflicting,
-    /// The id is voided.
-    Voided,
-    /// The id already has a higher revision in one of the reading's meters.
-    Outranked,
-    /// The reading is dated before the horizon.
-    Expired,
-}
-
-/// The number of readings with each [`Miss`].
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Misses {
-    /// See [`Miss::Conflicting`].
-    pub conflicting: u32,
-    /// See [`Miss::Voided`].
-    pub voided: u32,
-    /// See [`Miss::Outranked`].
-    pub outranked: u32,
-    /// See [`Miss::Expired`].
-    pub expired: u32,
-}
-
-impl Misses {
-    /// Increments the count for `miss`.
-    pub fn count(&mut self, miss: Miss) {
-        *match miss {
-            Miss::Conflicting => &mut self.conflicting,
-            Miss::Voided => &mut self.voided,
-            Miss::Outranked => &mut self.outranked,
-            Miss::Expired => &mut self.expired,
-        } += 1;
-    }
-}
-
-impl std::ops::AddAssign for Misses {
-    fn add_assign(&mut self, other: Self) {
-        self.conflicting += other.conflicting;
-        self.voided += other.voided;
-        self.outranked += other.outranked;
-        self.expired += other.expired;
     }
 }
 

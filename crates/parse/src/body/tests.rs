@@ -11,7 +11,6 @@ use crate::faults::{Faults, ItemLocation};
 use crate::item::ItemShape;
 use crate::reading::ReadingShape;
 use crate::{Invalid, ReadingRules};
-use headcount_model::GroupedItems;
 
 const NOW: i64 = 1_800_000_000;
 
@@ -46,8 +45,8 @@ impl<S: Shape> Shape for General<S> {
         self.0.clear();
     }
 
-    fn into_groups(self) -> GroupedItems {
-        self.0.into_groups()
+    fn into_items(self) -> crate::Items {
+        self.0.into_items()
     }
 }
 

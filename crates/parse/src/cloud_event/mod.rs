@@ -20,12 +20,12 @@ use crate::event::NOT_SUMMED;
 use crate::faults::{Faults, ItemLocation, MISSING, REPEATED, UNPAIRED, When};
 use crate::ignored::Ignored;
 use crate::json::{Field, FieldName, field, next_name};
+use crate::outcome::Items;
 use crate::zoned::without_zone;
 use crate::{ItemError, ParseError};
 use headcount_calendar::{Numbers, TimeError, event_quarter, parse_instant};
 use headcount_model::{
-    BYTE_ORDER_MARK, CheckedTenant, GroupedItems, Grouper, ITEM_ID_CHARS_MAX, NameError, Quarter,
-    check_item_id,
+    BYTE_ORDER_MARK, CheckedTenant, Grouper, ITEM_ID_CHARS_MAX, NameError, Quarter, check_item_id,
 };
 
 /// The attributes that are read. All others are ignored, and so is the data.
@@ -293,7 +293,7 @@ impl Shape for CloudEventShape {
         self.sightings = Grouper::default();
     }
 
-    fn into_groups(self) -> GroupedItems {
-        self.sightings.finish()
+    fn into_items(self) -> Items {
+        self.sightings.finish().into()
     }
 }

@@ -206,6 +206,12 @@ proptest! {
             commit_us: 14,
             memory_wanted_bytes: 15,
             conflicts: 16,
+            recent_conflicts: vec![crate::RecentConflicts {
+                conflict: headcount_model::Conflict::Outranked,
+                tenant: problem.clone(),
+                readings: 23,
+                last_ms_ago: lag_ms,
+            }],
             readings: Some(19),
             corrections: Some(20),
             disk_free_bytes: flag.then_some(21),

@@ -46,7 +46,7 @@ pub(crate) fn durable(sequence: Sequence) -> Result<Durable, WriteError> {
     Ok(Durable {
         sequence,
         new: None,
-        misses: Default::default(),
+        misses: Vec::new(),
     })
 }
 

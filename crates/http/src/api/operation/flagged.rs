@@ -27,6 +27,9 @@ pub(crate) struct FlaggedAnswer {
 /// Covers the posts to this coordinator since it started. An entry expires a day after its last
 /// post. Every API key sees its own posts. A key with the scope `read` also sees all posts for its
 /// tenants. A key with the scope `metrics` sees all entries, without tenant names.
+///
+/// Conflicts of readings come from the counters, so they cover all coordinators. A key needs one of
+/// those two scopes to see them, even for its own posts.
 #[utoipa::path(
     get,
     path = "/flagged",
@@ -40,6 +43,11 @@ pub(crate) async fn get_flagged(
     State(app): State<Arc<App>>,
     grant: Grant,
 ) -> Result<Whole, Problem> {
-    let flagged = app.flagged.rows(Viewer(grant.key()));
+    let viewer = Viewer(grant.key());
+    let counters = match viewer.sees_others() {
+        true => app.coordinator.counters().await,
+        false => Vec::new(),
+    };
+    let flagged = app.flagged.rows(viewer, &counters);
     app.large_answer(&grant, &FlaggedAnswer { flagged })
 }

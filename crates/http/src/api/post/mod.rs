@@ -3,6 +3,7 @@
 //!
 //! Invariant: a post is answered with 200 only if its accepted items are durable.
 
+mod conflicts;
 pub(super) mod event_schema;
 pub(super) mod item_schema;
 mod reading_body;
@@ -17,6 +18,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use self::conflicts::{ReadingConflict, conflicts, is_outranked_in_post};
 use self::reading_body::{OWN_ATTRIBUTES, ReadingBody};
 use self::validity::{LeftOut, Validity};
 use super::clock;
@@ -33,10 +35,10 @@ use crate::request::held_tokens::HeldTokens;
 use crate::request::known::{self, Param};
 use crate::request::post_query::PostQuery;
 use crate::response::{Whole, whole};
-use headcount_model::Token;
+use headcount_model::{MissedReading, Misses, Token};
 use headcount_parse::{
-    ByReason, Dated, Findings, Format, ItemError, Items, Layout, Rules, Timing, parse_binary_by,
-    parse_by, parse_dated_by, parse_named,
+    ByReason, Dated, Findings, Format, ItemError, Items, Layout, PostedReading, Rules, Timing,
+    parse_binary_by, parse_by, parse_dated_by, parse_named,
 };
 use headcount_runtime::clock::now_ms;
 
@@ -48,7 +50,7 @@ const EXPIRED_WARNING: &str = "Readings that are dated before the horizon have e
     count. GET /expire shows the horizon.";
 
 /// The response to a post.
-#[derive(Debug, PartialEq, Serialize, ToSchema)]
+#[derive(Debug, Default, PartialEq, Serialize, ToSchema)]
 #[schema(example = json!({
     "accepted": 1,
     "new": 1,
@@ -85,6 +87,13 @@ pub(crate) struct Accepted {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false, nullable = false)]
     expired: Option<u32>,
+    /// The first 1,000 readings that do not count as they were meant. Treat them as errors, but do
+    /// not post them again: send a greater revision. A retry of a correction is listed too if a
+    /// greater revision has arrived meanwhile. Absent if there are none, and whenever `conflicting`
+    /// is absent; `GET /flagged` has them in any case.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    conflicts: Vec<ReadingConflict>,
     /// Pass this token as `after` to a read on any coordinator, and an exact answer includes these
     /// items. Absent only if `partial` was set and no item was accepted.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -111,15 +120,22 @@ impl Accepted {
     pub(super) fn one(token: Token, earlier: HeldTokens) -> Self {
         Self {
             accepted: 1,
-            new: None,
-            conflicting: None,
-            voided: None,
-            outranked: None,
-            expired: None,
             after: earlier.merged_with(&token),
             token: Some(token),
-            errors: None,
-            warnings: Vec::new(),
+            ..Self::default()
+        }
+    }
+
+    /// Adds what became of a post's readings.
+    fn report(&mut self, readings: &[PostedReading], misses: &[MissedReading]) {
+        self.conflicts = conflicts(readings, misses);
+        let misses = Misses::from_iter(misses.iter().map(|missed| missed.miss));
+        self.conflicting = Some(misses.conflicting);
+        self.voided = Some(misses.voided);
+        self.outranked = Some(misses.outranked);
+        if misses.expired > 0 {
+            self.expired = Some(misses.expired);
+            self.warnings.push(EXPIRED_WARNING.to_owned());
         }
     }
 
@@ -130,7 +146,8 @@ impl Accepted {
             static LAST: RefCell<Option<(Accepted, Bytes)>> = const { RefCell::new(None) };
         }
         // Responses with lists can be large, so they are not cached.
-        if self.after.is_some() || self.errors.is_some() || !self.warnings.is_empty() {
+        let has_remarks = !self.warnings.is_empty() || !self.conflicts.is_empty();
+        if self.after.is_some() || self.errors.is_some() || has_remarks {
             return to_json(&self);
         }
         LAST.with_borrow_mut(|last| match last {
@@ -420,27 +437,25 @@ impl<'a> Post<'a> {
                 grant.give_back(items.count);
             }
         })?;
+        let lost = items.readings.iter().filter(|it| is_outranked_in_post(it));
+        lost.for_each(|reading| {
+            app.flagged
+                .outranked(grant, reading.group.tenant().as_str())
+        });
         let token = (!partial || items.count > 0).then_some(receipt.token);
-        // `new` reveals whether ids were counted before, so it requires the scope `read`.
-        let new = receipt.new.filter(|_| !posted.voids() && grant.may_read());
-        let misses = (new.is_some() && posted == Posted::Readings).then_some(receipt.misses);
-        let expired = misses
-            .map(|misses| misses.expired)
-            .filter(|count| *count > 0);
-        let mut warnings = self.findings.warnings();
-        warnings.extend(expired.map(|_| EXPIRED_WARNING.to_owned()));
-        let answer = Accepted {
+        let mut answer = Accepted {
             accepted: items.count,
-            new,
-            conflicting: misses.map(|misses| misses.conflicting),
-            voided: misses.map(|misses| misses.voided),
-            outranked: misses.map(|misses| misses.outranked),
-            expired,
+            // `new` reveals whether ids were counted before, so it requires the scope `read`.
+            new: receipt.new.filter(|_| !posted.voids() && grant.may_read()),
             after: token.as_ref().and_then(|token| earlier.merged_with(token)),
             token,
             errors: partial.then_some(items.left_out),
-            warnings,
+            warnings: self.findings.warnings(),
+            ..Accepted::default()
         };
+        if answer.new.is_some() && posted == Posted::Readings {
+            answer.report(&items.readings, &receipt.misses);
+        }
         Ok(match held {
             Some(permit) => permit.hold(answer.into_json()),
             None => answer.into_json(),
