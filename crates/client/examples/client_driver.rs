@@ -7,8 +7,8 @@ use std::io::{self, Write as _};
 use std::time::{Duration, SystemTime};
 
 use headcount_client::{
-    Client, ClientError, DeliveryError, Item, Limit, MeterRequest, Options, Pages, ReadError,
-    Reading, ReadingsRequest, UsageRequest,
+    Client, ClientError, DeliveryError, DeliveryErrorKind, Item, Limit, MeterRequest, Options,
+    Pages, ReadError, Reading, ReadingsRequest, UsageRequest,
 };
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -294,6 +294,11 @@ async fn all<T: Serialize>(mut pages: Pages<T>) -> Result<Value, Value> {
 }
 
 fn undelivered(error: DeliveryError) -> Value {
+    if error.kind() == DeliveryErrorKind::Conflict {
+        let conflicts = error.conflicts().iter();
+        let conflicts = conflicts.map(|conflict| json!([conflict.reading.id, conflict.code]));
+        return json!({"conflicts": conflicts.collect::<Value>()});
+    }
     let failures = error.failures().iter();
     let failures = failures.map(|failure| match &failure.reading {
         Some(reading) => json!([

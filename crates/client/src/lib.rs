@@ -30,8 +30,8 @@ mod usage;
 mod wrong_protocol;
 
 pub use batching::{
-    Client, Count, DeliveryError, Failure, Item, Lookup, MeterPages, MeterValue, Options, Pages,
-    ReadError, ReadingLookup, ReadingPages,
+    Client, Conflict, Count, DeliveryError, DeliveryErrorKind, Failure, Item, Lookup, MeterPages,
+    MeterValue, Options, Pages, ReadError, ReadingLookup, ReadingPages,
 };
 pub use cohorts::{Cohort, TenantCohorts};
 pub use error::ClientError;

@@ -256,7 +256,7 @@ mod tests {
         let with_limit = |limit| delays(limit, Duration::ZERO, &unavailable(Some(7 * SECOND)));
         assert_eq!(with_limit(20 * SECOND), [7 * SECOND; 2]);
         assert_eq!(with_limit(7 * SECOND), [7 * SECOND]);
-        assert_eq!(with_limit(6 * SECOND), []);
+        assert_eq!(with_limit(6 * SECOND), [Duration::ZERO; 0]);
     }
 
     #[test]
@@ -284,8 +284,11 @@ mod tests {
     fn a_timeout_is_retried_once_unless_retries_are_off() {
         let timeout = ClientError::NoAnswer("timed out".into());
         assert_eq!(delays(SECOND, 60 * SECOND, &timeout).len(), 1);
-        assert_eq!(delays(Duration::ZERO, Duration::ZERO, &timeout), []);
+        assert_eq!(
+            delays(Duration::ZERO, Duration::ZERO, &timeout),
+            [Duration::ZERO; 0]
+        );
         let page = ClientError::Unexpected("html".into());
-        assert_eq!(delays(SECOND, Duration::ZERO, &page), []);
+        assert_eq!(delays(SECOND, Duration::ZERO, &page), [Duration::ZERO; 0]);
     }
 }

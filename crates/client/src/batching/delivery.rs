@@ -1,6 +1,7 @@
-//! Posts items in batches, and splits a batch that is refused for its size or for one tenant.
+//! Posts items in batches, and splits a batch that is refused for its size, for one tenant or by a
+//! firewall.
 //!
-//! Invariant: every item is acknowledged or returned as a failure.
+//! Invariant: an item that was not acknowledged is in the outcome, once.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,18 +10,14 @@ use reqwest::header::CONTENT_TYPE;
 use serde::Deserialize;
 
 use super::transport::Transport;
-use super::types::{Entry, Failure};
+use super::types::{Conflict, Entry, Failure, Kind, invalid};
 use crate::error::{ClientError, ItemError, by_index};
 
 /// The default limit of nginx.
 const BODY_BYTES_MAX: usize = 1024 * 1024;
 
-/// The endpoint of each [`kind`], in reverse order of delivery.
-const PATHS: [&str; 3] = [
-    "readings?partial=true",
-    "events?partial=true",
-    "items?partial=true",
-];
+/// After this many refusals by a firewall in a row, the other items wait for the next delivery.
+const REFUSALS_MAX: usize = 32;
 
 #[derive(Deserialize)]
 struct Receipt {
@@ -31,7 +28,14 @@ struct Receipt {
     errors: Vec<ItemError>,
     #[serde(default)]
     warnings: Vec<String>,
-    conflicting: Option<u64>,
+    #[serde(default)]
+    conflicts: Vec<ListedConflict>,
+}
+
+#[derive(Deserialize)]
+struct ListedConflict {
+    index: usize,
+    code: String,
 }
 
 /// What a post does to its items.
@@ -42,64 +46,166 @@ pub(super) enum Action {
     VoidReadings,
 }
 
-pub(super) async fn deliver(
-    transport: &Transport,
-    action: Action,
-    items: &[Entry],
-) -> Vec<Failure> {
-    let (mut groups, mut failures) = (vec![Vec::new(); PATHS.len()], Vec::new());
-    for item in items {
-        groups[kind(item)].push(item);
+/// An item that was refused for its own sake, so that the items behind it were delivered.
+pub(super) struct Refusal {
+    pub entry: Entry,
+    pub error: ClientError,
+}
+
+impl Refusal {
+    /// Whether another key, or another way to the service, may deliver the item.
+    pub(super) fn may_pass_later(&self) -> bool {
+        self.error.is_foreign() || matches!(self.error, ClientError::Refused { status: 403, .. })
     }
-    let mut size = transport.options.batch_size;
-    let mut outage: Option<ClientError> = None;
+
+    pub(super) fn into_failure(self) -> Failure {
+        self.entry.failed(self.error)
+    }
+}
+
+/// What became of the items that do not simply count.
+#[derive(Default)]
+pub(super) struct Outcome {
+    pub refused: Vec<Refusal>,
+    pub conflicts: Vec<Conflict>,
+    /// The error that ended the delivery early, and the items that were left.
+    pub unsent: Option<(ClientError, Vec<Entry>)>,
+}
+
+impl Outcome {
+    /// Gives up all that was not acknowledged.
+    pub(super) fn into_failures(self) -> Vec<Failure> {
+        let mut failures = Vec::from_iter(self.refused.into_iter().map(Refusal::into_failure));
+        if let Some((error, unsent)) = self.unsent {
+            failures.extend(unsent.into_iter().map(|it| it.failed(error.clone())));
+        }
+        failures
+    }
+
+    /// Notes the invalid items and the conflicts of a batch. Its other items are durable.
+    fn note(
+        &mut self,
+        batch: &[&Entry],
+        receipt: Receipt,
+        may_count: bool,
+    ) -> Result<(), ClientError> {
+        let mut errors = BTreeMap::from_iter(by_index(receipt.errors));
+        errors.retain(|index, _| *index < batch.len());
+        if receipt.accepted != batch.len() - errors.len() {
+            let why = "it does not account for every item";
+            return Err(ClientError::Unexpected(why.to_owned()));
+        }
+        for (index, why) in errors {
+            self.refuse(batch[index], invalid(why));
+        }
+        for ListedConflict { index, code } in receipt.conflicts {
+            // A correction may have counted at an earlier attempt, and have been replaced since.
+            if let Some(Entry::Reading { reading, is_retry }) = batch.get(index)
+                && (code == "conflicting" || !(may_count || *is_retry))
+            {
+                let reading = (**reading).clone();
+                self.conflicts.push(Conflict { reading, code });
+            }
+        }
+        Ok(())
+    }
+
+    fn refuse(&mut self, entry: &Entry, error: ClientError) {
+        let entry = entry.clone();
+        self.refused.push(Refusal { entry, error });
+    }
+}
+
+pub(super) async fn deliver(transport: &Transport, action: Action, items: &[Entry]) -> Outcome {
+    let of_kind = |kind| Vec::from_iter(items.iter().filter(|item| item.kind() == kind));
+    let mut groups = Vec::from([Kind::Reading, Kind::Event, Kind::Item].map(of_kind));
+    let (mut outcome, mut size, mut refusals) =
+        (Outcome::default(), transport.options.batch_size, 0);
+    // Whether a failed attempt since the last acknowledgement may have stored its items.
+    let mut may_count = false;
     while let Some(group) = groups.pop() {
         let mut rest = &group[..];
         while !rest.is_empty() {
             let (body, batch) = encode(&rest[..size.min(rest.len())]);
-            let outcome = match &outage {
-                // These items have waited as long as those that were retried.
-                Some(error) => Err(error.clone()),
-                None => post(transport, action, body, batch).await,
-            };
-            match outcome {
-                Ok(invalid) => failures.extend(invalid),
+            let posted = post(transport, action, body, batch, &mut may_count).await;
+            let error = match posted.and_then(|it| outcome.note(batch, it, may_count)) {
+                Ok(()) => {
+                    (rest, refusals, may_count) = (&rest[batch.len()..], 0, false);
+                    continue;
+                }
                 Err(error) if error.asks_for_halves() && batch.len() > 1 => {
                     size = batch.len() / 2;
                     continue;
                 }
-                Err(error @ ClientError::Refused { status: 403, .. })
-                    if !error.is_foreign()
-                        && batch.iter().any(|item| item.tenant() != batch[0].tenant()) =>
+                Err(error) => error,
+            };
+            let halves = match error {
+                ClientError::Refused { status: 413, .. } => None,
+                ClientError::Refused { status: 403, .. } if !error.is_foreign() => {
+                    halve_tenants(batch)
+                }
+                _ if error.is_foreign()
+                    && refusals < REFUSALS_MAX
+                    && is_reached(transport).await =>
                 {
-                    groups.extend(halve_tenants(batch));
+                    refusals += 1;
+                    let (first, second) = batch.split_at(batch.len() / 2);
+                    (batch.len() > 1).then(|| [second.to_vec(), first.to_vec()])
                 }
-                Err(error) => {
-                    failures.extend(batch.iter().map(|&item| item.clone().failed(error.clone())));
-                    outage = error.is_retryable().then_some(error);
+                _ => {
+                    // The other items have waited as long as those that were retried.
+                    let later = groups.iter().rev().flatten();
+                    let mut unsent = Vec::from_iter(rest.iter().chain(later).copied().cloned());
+                    for entry in &mut unsent[..batch.len()] {
+                        if let Entry::Reading { is_retry, .. } = entry {
+                            *is_retry |= may_count;
+                        }
+                    }
+                    outcome.unsent = Some((error, unsent));
+                    return outcome;
                 }
-            }
+            };
             rest = &rest[batch.len()..];
+            match halves {
+                // The halves go first, so that the revisions of a reading keep their order.
+                Some(halves) => groups.extend(
+                    [std::mem::take(&mut rest).to_vec()]
+                        .into_iter()
+                        .chain(halves),
+                ),
+                None => batch
+                    .iter()
+                    .for_each(|it| outcome.refuse(it, error.clone())),
+            }
         }
     }
-    failures
+    outcome
 }
 
-fn kind(item: &Entry) -> usize {
-    match item {
-        Entry::Reading(_) => 0,
-        Entry::Item(item) if item.time.is_some() => 1,
-        Entry::Item(_) => 2,
-    }
-}
-
-fn halve_tenants<'a>(batch: &[&'a Entry]) -> [Vec<&'a Entry>; 2] {
+/// Splits a batch by tenant, if it has several.
+fn halve_tenants<'a>(batch: &[&'a Entry]) -> Option<[Vec<&'a Entry>; 2]> {
     let tenants: BTreeSet<_> = batch.iter().map(|item| item.tenant()).collect();
-    let half: BTreeSet<_> = tenants.into_iter().step_by(2).collect();
-    batch
-        .iter()
-        .partition(|item| half.contains(item.tenant()))
-        .into()
+    let half: BTreeSet<_> = tenants.iter().step_by(2).collect();
+    let halves = batch.iter().partition(|item| half.contains(&item.tenant()));
+    (tenants.len() > 1).then(|| halves.into())
+}
+
+/// Whether a post without items reaches the service. If so, a proxy has refused the last post for
+/// its items, as a firewall does with `<script>`.
+async fn is_reached(transport: &Transport) -> bool {
+    let probe = transport
+        .request_until(
+            ClientError::is_retryable,
+            &mut false,
+            path(Action::Add, Kind::Item),
+            |http, url| {
+                let request = http.post(url).header(CONTENT_TYPE, "application/x-ndjson");
+                request.body("\n").timeout(transport.options.timeout)
+            },
+        )
+        .await;
+    let answer: Result<Receipt, _> = probe;
+    !answer.is_err_and(|error| error.is_foreign() || error.is_retryable())
 }
 
 /// Encodes as many leading items as fit into one body. Returns the body and those items.
@@ -118,40 +224,44 @@ fn encode<'a, 'b>(items: &'a [&'b Entry]) -> (Bytes, &'a [&'b Entry]) {
     (body.into(), items)
 }
 
-/// Returns the invalid items. The others are durable.
+fn path(action: Action, kind: Kind) -> &'static str {
+    match (action, kind) {
+        (Action::Add, Kind::Item) => "items?partial=true",
+        (Action::Add, Kind::Event) => "events?partial=true",
+        (Action::Add, Kind::Reading) => "readings?partial=true",
+        (Action::Void, _) => "voids?partial=true",
+        (Action::VoidReadings, _) => "readings/voids?partial=true",
+    }
+}
+
 async fn post(
     transport: &Transport,
     action: Action,
     body: Bytes,
     batch: &[&Entry],
-) -> Result<Vec<Failure>, ClientError> {
-    let path = match action {
-        Action::Add => PATHS[kind(batch[0])],
-        Action::Void => "voids?partial=true",
-        Action::VoidReadings => "readings/voids?partial=true",
-    };
-    let held = transport.session.lock().held();
+    may_count: &mut bool,
+) -> Result<Receipt, ClientError> {
+    let (path, held) = (
+        path(action, batch[0].kind()),
+        transport.session.lock().held(),
+    );
     let is_halved = |error: &ClientError| error.asks_for_halves() && batch.len() > 1;
-    let posted = transport.request_until(is_halved, path, |http, url| {
+    let posted = transport.request_until(is_halved, may_count, path, |http, url| {
         held.add_to(http.post(url))
             .header(CONTENT_TYPE, "application/x-ndjson")
             .body(body.clone())
             .timeout(transport.options.timeout)
     });
-    let receipt: Receipt = posted.await?;
-    if let Some(token) = receipt.token {
-        transport.session.lock().record(&held, token, receipt.after);
+    let mut receipt: Receipt = posted.await?;
+    if let Some(token) = receipt.token.take() {
+        transport
+            .session
+            .lock()
+            .record(&held, token, receipt.after.take());
     }
-    let conflicting = receipt.conflicting.unwrap_or_default();
-    transport.warnings.report(&receipt.warnings, conflicting);
-    let invalid: Vec<_> = BTreeMap::from_iter(by_index(receipt.errors))
-        .into_iter()
-        .filter_map(|(index, why)| Some((*batch.get(index)?).clone().invalid(why)))
-        .collect();
-    if receipt.accepted != batch.len() - invalid.len() {
-        return Err(ClientError::Unexpected(
-            "it does not account for every item".to_owned(),
-        ));
+    if !receipt.warnings.is_empty() {
+        let warnings = receipt.warnings.join("; ");
+        (transport.warnings.service).log(format_args!("the service warns: {warnings}"));
     }
-    Ok(invalid)
+    Ok(receipt)
 }

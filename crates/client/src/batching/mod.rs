@@ -1,16 +1,20 @@
 //! The client for applications: it batches, retries, fails over, and reads its own writes.
 //!
-//! Invariant: an added item becomes durable or comes back in a [`DeliveryError`].
+//! Invariant: an added item becomes durable, comes back in a [`DeliveryError`], or waits in the
+//! default spool.
 
 mod delivery;
+mod leftovers;
 mod meters;
 mod queue;
 mod rankings;
 mod reading_list;
 mod reads;
 mod retention;
+mod sender;
 mod session;
 mod spend;
+mod spool;
 mod taking_back;
 mod transport;
 mod types;
@@ -23,19 +27,21 @@ use std::time::{Duration, SystemTime};
 pub use meters::{MeterPages, MeterValue, ReadingLookup};
 pub use reading_list::ReadingPages;
 pub use reads::{Count, Lookup, Pages};
-pub use types::{DeliveryError, Failure, Item, Options, ReadError};
+pub use types::{Conflict, DeliveryError, DeliveryErrorKind, Failure, Item, Options, ReadError};
 
 use crate::error::ClientError;
 use crate::reading::Reading;
 use queue::Queue;
+use spool::Spool;
 use transport::Transport;
 use types::Entry;
 
 /// A client of one service, for use on Tokio. Clones share one queue.
 ///
-/// Call [`flush`](Self::flush) before the runtime ends. Items that were neither delivered nor
-/// returned in an error by then can only be reported on standard error. The service's warnings
-/// about a post, such as conflicting readings, go to standard error too.
+/// The client keeps its items through an outage of any length. When its runtime ends, it delivers
+/// for up to [`Options::retry_for`], and leaves the rest in a folder for the next client of the same
+/// URLs and key. A signal or [`std::process::exit`] ends no runtime, so drop the client or
+/// [`flush`](Self::flush) first.
 ///
 /// ```
 /// # #[tokio::main]
@@ -53,10 +59,22 @@ use types::Entry;
 #[derive(Clone)]
 pub struct Client {
     queue: Arc<Queue>,
+    _owner: Arc<Owner>,
     /// How long a read or a spend may take.
     deadline: Option<Duration>,
     /// Whether a read flushes first.
     flushes: bool,
+}
+
+/// Shared by the clones of a client, but not by its sender.
+struct Owner(Arc<Queue>);
+
+/// The sender goes on, but the program may not wait for it.
+impl Drop for Owner {
+    fn drop(&mut self) {
+        // The end of the runtime tries again, and reports a failure.
+        let _ = self.0.save();
+    }
 }
 
 impl Client {
@@ -76,12 +94,19 @@ impl Client {
         urls: impl IntoIterator<Item = impl AsRef<str>>,
         options: Options,
     ) -> Result<Self, ClientError> {
-        let queue = Arc::new(Queue::new(Transport::new(urls, options)?));
-        Ok(Self {
+        let urls = Vec::from_iter(urls.into_iter().map(|url| url.as_ref().to_owned()));
+        let spool = Spool::new(&urls, options.key.as_deref());
+        Ok(Self::over(Transport::new(urls, options)?, spool))
+    }
+
+    fn over(transport: Transport, spool: Spool) -> Self {
+        let queue = Arc::new(Queue::new(transport, spool));
+        Self {
+            _owner: Arc::new(Owner(Arc::clone(&queue))),
             queue,
             deadline: None,
             flushes: true,
-        })
+        }
     }
 
     /// Returns a clone whose reads end with [`ReadError::Deadline`] after this time, with their
@@ -126,8 +151,8 @@ impl Client {
     /// Queues an item, and waits while the queue is full. A cancelled call queues nothing.
     ///
     /// # Errors
-    /// The item is too long, or [`Options::max_pending`] failures are uncollected. The error has
-    /// this item too.
+    /// The item is too long, the queue stays full during an outage of [`Options::retry_for`], or
+    /// [`Options::max_pending`] failures are uncollected. The error has this item too.
     pub async fn add(
         &self,
         tenant: impl Into<String>,
@@ -180,10 +205,10 @@ impl Client {
     /// As [`add`](Self::add), and at once for an invalid value, dimension or revision.
     pub async fn add_reading(&self, mut reading: Reading) -> Result<(), DeliveryError> {
         let prepared = reading.prepare(SystemTime::now());
-        let entry = Entry::Reading(Box::new(reading));
+        let entry = Entry::of_reading(reading);
         match prepared {
             Ok(()) => self.queue.add(entry).await,
-            Err(why) => Err(DeliveryError([entry.invalid(why)].into())),
+            Err(why) => Err(DeliveryError::returned([entry.invalid(why)])),
         }
     }
 
@@ -203,7 +228,8 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// The items that failed since the last such error, whichever clone added them.
+    /// The items that are kept in an outage; or else those that were refused since the last such
+    /// error, whichever clone added them; or else the conflicts. [`DeliveryError::kind`] tells which.
     pub async fn flush(&self) -> Result<(), DeliveryError> {
         self.queue.flush().await
     }
@@ -216,23 +242,4 @@ impl fmt::Debug for Client {
 }
 
 #[cfg(test)]
-mod tests {
-    use tokio::runtime::Builder;
-
-    use super::*;
-
-    #[test]
-    fn items_come_back_if_their_runtime_ends() {
-        fn run<T>(call: impl Future<Output = T> + Send) -> T {
-            let runtime = Builder::new_current_thread().enable_all().build();
-            runtime.expect("a runtime").block_on(call)
-        }
-        let client = Client::new("unix:/nonexistent/socket").expect("a URL");
-        run(client.add("acme", "5")).expect("room");
-        let Err(ReadError::Delivery(error)) = run(client.count("acme")) else {
-            panic!("the item is not reported");
-        };
-        assert_eq!(error.failures()[0].item, Item::new("acme", "5", None));
-        assert!(run(client.flush()).is_ok());
-    }
-}
+mod tests;

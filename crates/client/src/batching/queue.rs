@@ -1,66 +1,115 @@
-//! The queue of pending items, and the sender task, which runs only while items are pending.
+//! The queue of pending items, and the calls that wait for its [sender](super::sender).
 //!
-//! Invariant: at most `max_pending` items are unsettled, and they settle in the order of `add`.
+//! Invariant: at most `max_pending` items are pending. An item leaves the queue only when the service
+//! has acknowledged or refused it.
 
-use std::io::{self, Write as _};
-use std::mem;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
+use std::{fs, mem};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::delivery::{Action, deliver};
+use super::delivery::{Outcome, Refusal};
+use super::leftovers::deliver_leftovers;
+use super::sender::Sender;
+use super::spool::{Shelf, Spool};
 use super::transport::Transport;
-use super::types::{DeliveryError, Entry, Failure};
+use super::types::{Conflict, DeliveryError, DeliveryErrorKind, Entry};
+use super::warnings::log;
 use crate::error::ClientError;
 
 /// Upper bound on a valid tenant plus id. This bounds memory; the service checks the rest.
 const ITEM_BYTES_MAX: usize = 4 * (256 + 512);
 
+/// The most kept items, and the most conflicts, that an error lists.
+const LISTED_MAX: usize = 1_000;
+
+/// The pause between two attempts to deliver the leftovers of earlier clients.
+const LEFTOVERS_PAUSE: Duration = Duration::from_secs(10);
+
 #[derive(Default)]
-struct State {
+pub(super) struct State {
     items: Vec<Entry>,
-    oldest: Option<Instant>,
-    is_due: bool,
-    has_sender: bool,
+    /// The items of the running round.
+    in_flight: Arc<Vec<Entry>>,
+    /// When the first of `items` was added, or put back.
+    pub oldest: Option<Instant>,
+    pub is_due: bool,
+    pub has_sender: bool,
     added: u64,
+    /// The value of `added` when the running round began.
+    taken: u64,
+    /// The value of `taken` for the last round that left no items.
     settled: u64,
-    failures: Vec<Failure>,
+    /// The error of the last round, if that left items.
+    pub outage: Option<ClientError>,
+    failed_rounds: u64,
+    refused: Vec<Refusal>,
+    conflicts: Vec<Conflict>,
     reports: u64,
     last_report: Option<DeliveryError>,
+    /// The files of the default spool that have a copy of the pending items.
+    copy: Vec<PathBuf>,
 }
 
 impl State {
+    pub(super) fn pending(&self) -> usize {
+        self.in_flight.len() + self.items.len()
+    }
+
+    fn entries(&self) -> impl Iterator<Item = &Entry> {
+        self.in_flight.iter().chain(&self.items)
+    }
+
+    /// Begins a round. The items of a round that was interrupted may count already.
+    pub(super) fn take(&mut self) -> Arc<Vec<Entry>> {
+        let mut all = Arc::unwrap_or_clone(mem::take(&mut self.in_flight));
+        for entry in &mut all {
+            if let Entry::Reading { is_retry, .. } = entry {
+                *is_retry = true;
+            }
+        }
+        all.append(&mut self.items);
+        (self.in_flight, self.taken) = (Arc::new(all), self.added);
+        (self.oldest, self.is_due) = (None, false);
+        Arc::clone(&self.in_flight)
+    }
+
     fn report(&mut self) -> DeliveryError {
         self.reports += 1;
-        let error = DeliveryError(mem::take(&mut self.failures).into());
+        let failures = self.refused.drain(..).map(Refusal::into_failure);
+        let error = DeliveryError::returned(Vec::from_iter(failures));
         self.last_report.insert(error).clone()
     }
-}
 
-impl Drop for State {
-    fn drop(&mut self) {
-        if !self.failures.is_empty() {
-            // No caller is left to take an error.
-            let error = self.report();
-            let _ = writeln!(io::stderr(), "headcount: dropped without a flush: {error}");
-        }
+    fn delete_copy(&mut self) {
+        // A file that stays is delivered once more, which is harmless.
+        self.copy
+            .drain(..)
+            .for_each(|file| drop(fs::remove_file(file)));
     }
 }
 
 pub(super) struct Queue {
     pub transport: Transport,
-    state: Mutex<State>,
+    pub state: Mutex<State>,
     changed: Notify,
+    spool: Spool,
+    /// Whether the default spool may still have items of earlier clients.
+    has_leftovers: tokio::sync::Mutex<bool>,
 }
 
 impl Queue {
-    pub(super) fn new(transport: Transport) -> Self {
+    pub(super) fn new(transport: Transport, spool: Spool) -> Self {
         Self {
             transport,
             state: Mutex::default(),
             changed: Notify::new(),
+            spool,
+            has_leftovers: true.into(),
         }
     }
 
@@ -68,64 +117,115 @@ impl Queue {
         let (tenant, id) = item.names();
         if tenant.len() + id.len() > ITEM_BYTES_MAX {
             let why = "a tenant has at most 256 characters, and an id 512".to_owned();
-            return Err(DeliveryError([item.invalid(why)].into()));
+            return Err(DeliveryError::returned([item.invalid(why)]));
         }
         // A loop of `add` must let the sender run on the same thread.
         tokio::task::coop::consume_budget().await;
         while let Some(returned) = self.offer(item)? {
             item = returned;
-            self.until(|state| self.has_room(state)).await;
+            if let Err(error) = self.wait_for_sender(|state| self.has_room(state)).await {
+                return Err(DeliveryError::returned([item.failed(error)]));
+            }
         }
         Ok(())
     }
 
     /// Returns the item if there is no room.
-    fn offer(self: &Arc<Self>, item: Entry) -> Result<Option<Entry>, DeliveryError> {
+    fn offer(self: &Arc<Self>, entry: Entry) -> Result<Option<Entry>, DeliveryError> {
         let options = &self.transport.options;
         let mut state = self.state.lock();
-        if state.failures.len() >= options.max_pending {
+        if state.refused.len() >= options.max_pending {
             let error = ClientError::NoAnswer("not sent, after too many failures".to_owned());
-            state.failures.push(item.failed(error));
+            state.refused.push(Refusal { entry, error });
             return Err(state.report());
         }
         if !self.has_room(&state) {
-            return Ok(Some(item));
+            return Ok(Some(entry));
         }
-        state.items.push(item);
+        state.items.push(entry);
         state.added += 1;
         state.oldest.get_or_insert_with(Instant::now);
         if state.items.len() == options.batch_size {
             self.hurry(&mut state);
         }
-        if !mem::replace(&mut state.has_sender, true) {
-            // A runtime that is ending drops the sender at once, which locks the state.
-            drop(state);
-            let sender = Sender {
-                queue: self.clone(),
-                items: Vec::new(),
-                is_done: false,
-            };
-            #[allow(clippy::disallowed_methods, reason = "applications have no supervisor")]
-            tokio::spawn(sender.run());
+        let is_first = state.added == 1;
+        self.start_sender(state);
+        if is_first {
+            self.start_leftovers();
         }
         Ok(None)
     }
 
-    /// Waits until everything added so far has settled, and leaves the failures to a flush.
-    pub(super) async fn drain(&self) {
-        let added = {
-            let mut state = self.state.lock();
-            self.hurry(&mut state);
-            state.added
-        };
-        self.until(|state| state.settled >= added).await;
+    fn start_sender(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
+        if state.pending() > 0 && !mem::replace(&mut state.has_sender, true) {
+            // A runtime that is ending drops the sender at once, which locks the state.
+            drop(state);
+            Sender::start(Arc::clone(self));
+        }
     }
 
-    pub(super) async fn flush(&self) -> Result<(), DeliveryError> {
+    fn start_leftovers(self: &Arc<Self>) {
+        let weak = Arc::downgrade(self);
+        #[allow(clippy::disallowed_methods, reason = "applications have no supervisor")]
+        tokio::spawn(async move {
+            while let Some(queue) = weak.upgrade()
+                && !queue.deliver_leftovers().await
+            {
+                drop(queue);
+                sleep(LEFTOVERS_PAUSE).await;
+            }
+        });
+    }
+
+    /// Returns whether no leftovers remain to be tried.
+    async fn deliver_leftovers(&self) -> bool {
+        let mut has_leftovers = self.has_leftovers.lock().await;
+        if *has_leftovers {
+            let is_own = |path: &Path| self.state.lock().copy.iter().any(|own| own == path);
+            *has_leftovers = !deliver_leftovers(&self.transport, &self.spool, is_own).await;
+        }
+        !*has_leftovers
+    }
+
+    /// Waits until everything added so far has settled, and leaves the failures to a flush.
+    async fn settled(self: &Arc<Self>) -> Result<(), ClientError> {
+        let added = self.state.lock().added;
+        self.wait_for_sender(|state| state.settled >= added).await
+    }
+
+    /// Like [`Self::settled`], but also tries the leftovers of earlier clients.
+    pub(super) async fn drain(self: &Arc<Self>) -> Result<(), ClientError> {
+        let options = &self.transport.options;
+        let leftovers = timeout(
+            options.retry_for.max(options.timeout),
+            self.deliver_leftovers(),
+        );
+        tokio::join!(self.settled(), leftovers).0
+    }
+
+    /// The flush before a read, which leaves conflicts to [`Self::flush`].
+    pub(super) async fn flush_for_read(self: &Arc<Self>) -> Result<(), DeliveryError> {
         let reports = self.state.lock().reports;
-        self.drain().await;
+        self.verdict(reports, self.settled().await)
+    }
+
+    pub(super) async fn flush(self: &Arc<Self>) -> Result<(), DeliveryError> {
+        let reports = self.state.lock().reports;
+        self.verdict(reports, self.drain().await)?;
+        match mem::take(&mut self.state.lock().conflicts) {
+            conflicts if conflicts.is_empty() => Ok(()),
+            conflicts => Err(DeliveryError::of_conflicts(conflicts)),
+        }
+    }
+
+    /// The result of a flush that began after `reports` reports.
+    fn verdict(&self, reports: u64, settled: Result<(), ClientError>) -> Result<(), DeliveryError> {
         let mut state = self.state.lock();
-        if !state.failures.is_empty() {
+        if let Err(error) = settled {
+            let kept = state.entries().take(LISTED_MAX);
+            let kept = Vec::from_iter(kept.map(|entry| entry.clone().failed(error.clone())));
+            return Err(DeliveryError::new(DeliveryErrorKind::Kept, kept));
+        } else if !state.refused.is_empty() {
             return Err(state.report());
         }
         // A concurrent call may have collected this caller's failures.
@@ -135,8 +235,38 @@ impl Queue {
             .map_or(Ok(()), Err)
     }
 
+    /// Waits until the sender has brought about `holds`. Fails once a round has failed meanwhile,
+    /// and either `retry_for` has passed or a retry cannot help.
+    async fn wait_for_sender(
+        self: &Arc<Self>,
+        holds: impl Fn(&State) -> bool,
+    ) -> Result<(), ClientError> {
+        let before = {
+            let mut state = self.state.lock();
+            let before = state.failed_rounds;
+            self.hurry(&mut state);
+            self.start_sender(state);
+            before
+        };
+        let outage = |state: &State| {
+            state
+                .outage
+                .clone()
+                .filter(|_| state.failed_rounds > before)
+        };
+        let is_hopeless = |state: &State| outage(state).is_some_and(|it| !it.is_retryable());
+        let early = self.until(|state| holds(state) || is_hopeless(state));
+        let _ = timeout(self.transport.options.retry_for, early).await;
+        self.until(|state| holds(state) || outage(state).is_some())
+            .await;
+        let state = self.state.lock();
+        outage(&state)
+            .filter(|_| !holds(&state))
+            .map_or(Ok(()), Err)
+    }
+
     fn has_room(&self, state: &State) -> bool {
-        state.added - state.settled < self.transport.options.max_pending as u64
+        state.pending() < self.transport.options.max_pending
     }
 
     fn hurry(&self, state: &mut State) {
@@ -144,7 +274,7 @@ impl Queue {
         self.changed.notify_waiters();
     }
 
-    async fn until(&self, holds: impl Fn(&State) -> bool) {
+    pub(super) async fn until(&self, holds: impl Fn(&State) -> bool) {
         loop {
             let changed = self.changed.notified();
             if holds(&self.state.lock()) {
@@ -153,61 +283,73 @@ impl Queue {
             changed.await;
         }
     }
-}
 
-struct Sender {
-    queue: Arc<Queue>,
-    items: Vec<Entry>,
-    is_done: bool,
-}
-
-impl Sender {
-    async fn run(mut self) {
-        let queue = self.queue.clone();
-        while !self.is_done {
-            let age = queue.state.lock().oldest.map(|oldest| oldest.elapsed());
-            let wait = queue
-                .transport
-                .options
-                .max_age
-                .saturating_sub(age.unwrap_or_default());
-            let _ = timeout(wait, queue.until(|state| state.is_due)).await;
-            self.take(&mut queue.state.lock());
-            let failures = deliver(&queue.transport, Action::Add, &self.items).await;
-            let count = mem::take(&mut self.items).len();
-            self.settle(&mut queue.state.lock(), count, failures);
+    /// Ends the running round.
+    pub(super) fn settle(&self, state: &mut State, outcome: Outcome) {
+        let warnings = &self.transport.warnings;
+        if let Some(Refusal { entry, error }) = outcome.refused.first() {
+            let (tenant, id) = entry.names();
+            (warnings.refusals).log(format_args!("{id:?} of {tenant:?} was refused: {error}"));
         }
+        if let Some(conflict) = outcome.conflicts.first() {
+            warnings.conflicts.log(conflict);
+        }
+        state.refused.extend(outcome.refused);
+        state.conflicts.extend(outcome.conflicts);
+        state.conflicts.truncate(LISTED_MAX);
+        (state.in_flight, state.outage) = (Arc::default(), None);
+        if let Some((error, unsent)) = outcome.unsent {
+            (warnings.outage).log(format_args!("items are kept and retried: {error}"));
+            state.items.splice(..0, unsent);
+            (state.outage, state.oldest) = (Some(error), Some(Instant::now()));
+            state.failed_rounds += 1;
+        } else {
+            state.settled = state.taken;
+        }
+        if state.pending() == 0 {
+            state.delete_copy();
+        }
+        self.changed.notify_waiters();
     }
 
-    fn take(&mut self, state: &mut State) {
-        self.items.append(&mut state.items);
-        state.oldest = None;
-        state.is_due = false;
-    }
-
-    fn settle(&mut self, state: &mut State, count: usize, failures: Vec<Failure>) {
-        state.settled += count as u64;
-        state.failures.extend(failures);
-        self.is_done = state.items.is_empty();
-        state.has_sender = !self.is_done;
-        self.queue.changed.notify_waiters();
+    /// Copies the pending items to the default spool, in case the process ends before they are
+    /// delivered. Returns the folder, unless nothing is pending.
+    pub(super) fn save(&self) -> std::io::Result<Option<PathBuf>> {
+        let mut state = self.state.lock();
+        self.hurry(&mut state);
+        if state.pending() > 0 {
+            let files = self
+                .spool
+                .write(Shelf::Waiting, &Vec::from_iter(state.entries()))?;
+            state.delete_copy();
+            state.copy = files;
+        }
+        Ok(state
+            .copy
+            .first()
+            .and_then(|file| file.parent())
+            .map(Path::to_owned))
     }
 }
 
-impl Drop for Sender {
+/// No caller is left to take an error.
+impl Drop for Queue {
     fn drop(&mut self) {
-        if self.is_done {
-            return;
+        let state = self.state.get_mut();
+        let kept = state.refused.iter().filter(|it| it.may_pass_later());
+        let kept = Vec::from_iter(kept.map(|refusal| &refusal.entry));
+        if !kept.is_empty()
+            && let Ok(files) = self.spool.write(Shelf::Refused, &kept)
+        {
+            log(format_args!(
+                "{} refused item(s) are in {}",
+                kept.len(),
+                files[0].display()
+            ));
+            state.refused.retain(|refusal| !refusal.may_pass_later());
         }
-        let queue = self.queue.clone();
-        let mut state = queue.state.lock();
-        self.take(&mut state);
-        let error = ClientError::NoAnswer("the runtime has ended".to_owned());
-        let failures: Vec<_> = self
-            .items
-            .drain(..)
-            .map(|item| item.failed(error.clone()))
-            .collect();
-        self.settle(&mut state, failures.len(), failures);
+        if !state.refused.is_empty() {
+            log(format_args!("dropped without a flush: {}", state.report()));
+        }
     }
 }

@@ -226,7 +226,7 @@ impl Client {
 
     async fn read_unbounded<T>(&self, path: &str, mut query: Query) -> Result<Value, ReadError<T>> {
         if self.flushes {
-            self.flush().await?;
+            self.queue.flush_for_read().await?;
         }
         let transport = &self.queue.transport;
         let (mut tokens, needs_strong) = {

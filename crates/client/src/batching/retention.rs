@@ -38,7 +38,7 @@ impl Client {
     /// # Errors
     /// [`ClientError`]. After a retryable error the horizon may have risen: repeat the call.
     pub async fn expire(&self, before: &str, tz: Option<&str>) -> Result<String, ClientError> {
-        self.queue.drain().await;
+        self.queue.drain().await?;
         let transport = &self.queue.transport;
         let (timeout, held) = (transport.options.timeout, transport.session.lock().held());
         let query = [("before", Some(before)), ("tz", tz)];

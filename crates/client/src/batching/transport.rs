@@ -12,28 +12,24 @@ use tokio::time::{Instant, sleep};
 use super::session::Session;
 use super::types::Options;
 use super::warnings::Warnings;
-use crate::error::ClientError;
+use crate::error::{ClientError, no_answer};
 use crate::public::{PublicClient, endpoint};
 use crate::retries::{Coordinators, Retries};
 use crate::route::explain;
 
 pub(super) struct Transport {
     pub options: Options,
-    pub session: Mutex<Session>,
+    pub urls: Vec<String>,
+    pub session: Arc<Mutex<Session>>,
     pub warnings: Warnings,
     pub nodes: Vec<PublicClient>,
     coordinators: Arc<Mutex<Coordinators>>,
 }
 
 impl Transport {
-    pub(super) fn new(
-        urls: impl IntoIterator<Item = impl AsRef<str>>,
-        mut options: Options,
-    ) -> Result<Self, ClientError> {
-        let key = options.key.take().unwrap_or_default();
-        let nodes = urls
-            .into_iter()
-            .map(|url| PublicClient::new(url.as_ref())?.with_key(&key));
+    pub(super) fn new(urls: Vec<String>, mut options: Options) -> Result<Self, ClientError> {
+        let key = options.key.as_deref().unwrap_or_default();
+        let nodes = urls.iter().map(|url| PublicClient::new(url)?.with_key(key));
         let nodes = nodes.collect::<Result<Vec<_>, _>>()?;
         if nodes.is_empty() {
             return Err(ClientError::Url(String::new()));
@@ -42,10 +38,19 @@ impl Transport {
         options.batch_size = options.batch_size.clamp(1, options.max_pending);
         Ok(Self {
             options,
-            session: Mutex::default(),
+            urls,
+            session: Arc::default(),
             warnings: Warnings::default(),
             coordinators: Coordinators::new(nodes.len()),
             nodes,
+        })
+    }
+
+    /// The same session over new connections, because a connection ends with its runtime.
+    pub(super) fn for_another_runtime(&self) -> Result<Self, ClientError> {
+        Ok(Self {
+            session: Arc::clone(&self.session),
+            ..Self::new(self.urls.clone(), self.options.clone())?
         })
     }
 
@@ -63,13 +68,15 @@ impl Transport {
         path: &str,
         build: impl Fn(&reqwest::Client, Url) -> RequestBuilder,
     ) -> Result<T, ClientError> {
-        self.request_until(|_| false, path, build).await
+        self.request_until(|_| false, &mut false, path, build).await
     }
 
-    /// Sends a request with retries, but stops at any error for which `is_final` holds.
+    /// Sends a request with retries, but stops at any error for which `is_final` holds. Sets
+    /// `may_count` if a failed attempt may have taken effect.
     pub(super) async fn request_until<T: DeserializeOwned>(
         &self,
         is_final: impl Fn(&ClientError) -> bool,
+        may_count: &mut bool,
         path: &str,
         build: impl Fn(&reqwest::Client, Url) -> RequestBuilder,
     ) -> Result<T, ClientError> {
@@ -80,8 +87,16 @@ impl Transport {
                 sleep(delay).await;
             }
             let node = &self.nodes[retries.node];
-            let request = build(&node.http, endpoint(&node.base, path)?);
-            match node.ask(request).await {
+            let answer = node.send(build(&node.http, endpoint(&node.base, path)?));
+            let answer = answer.await;
+            *may_count |= match &answer {
+                Ok(answer) => answer.status.is_server_error(),
+                Err(error) => !error.is_connect(),
+            };
+            match answer
+                .map_err(|it| no_answer(&it))
+                .and_then(|it| it.decode())
+            {
                 Err(error) if !is_final(&error) => {
                     let after = retries.after(error);
                     delay = after.map_err(|error| explain(path, without_remedy(error)))?;

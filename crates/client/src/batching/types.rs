@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use serde::{Serialize, Serializer};
+use serde_json::value::RawValue;
 use thiserror::Error;
 
 use crate::error::ClientError;
@@ -25,7 +26,7 @@ pub struct Options {
     pub max_pending: usize,
     /// Timeout of one attempt: 15 s by default. A read of usage gets a minute more.
     pub timeout: Duration,
-    /// How long a request is retried: 60 s by default.
+    /// How long a request is retried, or a flush waits: 60 s by default.
     pub retry_for: Duration,
     /// Whether reads also include what other clients have posted to other coordinators.
     pub strong: bool,
@@ -99,15 +100,79 @@ pub struct Failure {
     pub error: ClientError,
 }
 
+/// A reading that the service has accepted, but that does not count as it was meant. Adding it again
+/// changes nothing: send a greater revision, or new usage under a new id.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Conflict {
+    /// The reading as it was added.
+    pub reading: Reading,
+    /// `conflicting` if its id has other values or dimensions under the same revision. For a
+    /// correction, `outranked` if its id has a greater revision, or `voided`.
+    pub code: String,
+}
+
+impl fmt::Display for Conflict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Reading {
+            tenant,
+            id,
+            revision,
+            ..
+        } = &self.reading;
+        write!(
+            f,
+            "revision {revision} of {id:?} of {tenant:?} is {}; send a correction with a greater \
+             revision, and new usage with a new id",
+            self.code
+        )
+    }
+}
+
+/// What an entry is, in reverse order of delivery. Each kind has its own endpoint.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Kind {
+    Reading,
+    Event,
+    Item,
+}
+
+/// A record that another client has left in the spool. Its JSON is posted as it is.
+#[derive(Clone)]
+pub(super) struct Spooled {
+    pub item: Item,
+    pub kind: Kind,
+    pub json: Box<RawValue>,
+}
+
 /// A queued item, event or reading.
-#[derive(Clone, Serialize)]
-#[serde(untagged)]
+#[derive(Clone)]
 pub(super) enum Entry {
     Item(Item),
-    Reading(Box<Reading>),
+    Reading {
+        reading: Box<Reading>,
+        /// Whether an earlier attempt may have stored it.
+        is_retry: bool,
+    },
+    Spooled(Box<Spooled>),
+}
+
+impl Serialize for Entry {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::Item(item) => item.serialize(serializer),
+            Self::Reading { reading, .. } => reading.serialize(serializer),
+            Self::Spooled(spooled) => spooled.json.serialize(serializer),
+        }
+    }
 }
 
 impl Entry {
+    pub(super) fn of_reading(reading: Reading) -> Self {
+        let (reading, is_retry) = (Box::new(reading), false);
+        Self::Reading { reading, is_retry }
+    }
+
     pub(super) fn tenant(&self) -> &str {
         self.names().0
     }
@@ -116,17 +181,28 @@ impl Entry {
     pub(super) fn names(&self) -> (&str, &str) {
         match self {
             Self::Item(item) => (&item.tenant, &item.id),
-            Self::Reading(reading) => (&reading.tenant, &reading.id),
+            Self::Reading { reading, .. } => (&reading.tenant, &reading.id),
+            Self::Spooled(spooled) => (&spooled.item.tenant, &spooled.item.id),
+        }
+    }
+
+    pub(super) fn kind(&self) -> Kind {
+        match self {
+            Self::Item(Item { time: None, .. }) => Kind::Item,
+            Self::Item(_) => Kind::Event,
+            Self::Reading { .. } => Kind::Reading,
+            Self::Spooled(spooled) => spooled.kind,
         }
     }
 
     pub(super) fn failed(self, error: ClientError) -> Failure {
         let (item, reading) = match self {
             Self::Item(item) => (item, None),
-            Self::Reading(reading) => (
+            Self::Reading { reading, .. } => (
                 Item::new(&reading.tenant, &reading.id, reading.time),
                 Some(*reading),
             ),
+            Self::Spooled(spooled) => (spooled.item, None),
         };
         Failure {
             item,
@@ -136,34 +212,95 @@ impl Entry {
     }
 
     pub(super) fn invalid(self, detail: String) -> Failure {
-        self.failed(ClientError::Refused {
-            status: 422,
-            detail,
-            item_errors: Vec::new(),
-        })
+        self.failed(invalid(detail))
     }
 }
 
-/// Items were not delivered, and the client no longer tries.
+/// The error of an item that no service accepts.
+pub(super) fn invalid(detail: String) -> ClientError {
+    ClientError::Refused {
+        status: 422,
+        detail,
+        item_errors: Vec::new(),
+    }
+}
+
+/// What a [`DeliveryError`] means for its items.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum DeliveryErrorKind {
+    /// The client has not taken its [failures](DeliveryError::failures), or the service has refused
+    /// them. They are the caller's again.
+    Returned,
+    /// The service cannot be reached. The client keeps the items and goes on trying, so do not add
+    /// them again. The first 1,000 are in [`DeliveryError::failures`].
+    Kept,
+    /// All items are durable, but some are [conflicts](DeliveryError::conflicts). Only
+    /// [`flush`](crate::Client::flush) returns this kind, which has no failures.
+    Conflict,
+}
+
+/// Items do not count, or not yet.
 #[derive(Clone, Error)]
-pub struct DeliveryError(pub(super) Arc<[Failure]>);
+pub struct DeliveryError {
+    kind: DeliveryErrorKind,
+    failures: Arc<[Failure]>,
+    conflicts: Arc<[Conflict]>,
+}
 
 impl DeliveryError {
-    /// Each item, with its reason.
+    pub(super) fn new(kind: DeliveryErrorKind, failures: impl Into<Arc<[Failure]>>) -> Self {
+        let (failures, conflicts) = (failures.into(), Arc::default());
+        Self {
+            kind,
+            failures,
+            conflicts,
+        }
+    }
+
+    pub(super) fn returned(failures: impl Into<Arc<[Failure]>>) -> Self {
+        Self::new(DeliveryErrorKind::Returned, failures)
+    }
+
+    pub(super) fn of_conflicts(conflicts: Vec<Conflict>) -> Self {
+        Self {
+            conflicts: conflicts.into(),
+            ..Self::new(DeliveryErrorKind::Conflict, [])
+        }
+    }
+
+    /// What the error means for its items.
+    #[must_use]
+    pub fn kind(&self) -> DeliveryErrorKind {
+        self.kind
+    }
+
+    /// Each item that was not acknowledged, with its reason.
     #[must_use]
     pub fn failures(&self) -> &[Failure] {
-        &self.0
+        &self.failures
+    }
+
+    /// The first 1,000 readings that do not count as they were meant.
+    #[must_use]
+    pub fn conflicts(&self) -> &[Conflict] {
+        &self.conflicts
     }
 }
 
 impl fmt::Display for DeliveryError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} item(s) not delivered", self.0.len())?;
-        self.0
-            .first()
-            .map_or(Ok(()), |Failure { item, error, .. }| {
-                write!(f, ", first {:?} of {:?}: {error}", item.id, item.tenant)
-            })
+        match self.kind {
+            DeliveryErrorKind::Returned => {
+                write!(f, "{} item(s) not delivered", self.failures.len())
+            }
+            DeliveryErrorKind::Kept => f.write_str("items not delivered yet, but kept and retried"),
+            DeliveryErrorKind::Conflict => write!(f, "{} conflict(s)", self.conflicts.len()),
+        }?;
+        if let Some(Failure { item, error, .. }) = self.failures.first() {
+            write!(f, ", first {:?} of {:?}: {error}", item.id, item.tenant)?;
+        }
+        (self.conflicts.first()).map_or(Ok(()), |conflict| write!(f, ", first: {conflict}"))
     }
 }
 

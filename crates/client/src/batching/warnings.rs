@@ -1,8 +1,9 @@
-//! Reports acknowledged posts whose items may not count as the sender expects.
+//! Reports on standard error what happens in the background, where no caller can take an error.
 //!
-//! Invariant: each kind of warning is written at most once in [`REPEAT_MIN`], and never fails a
-//! post.
+//! Invariant: reporting never fails a post, and a lasting condition is written at most once in
+//! [`REPEAT_MIN`].
 
+use std::fmt::Display;
 use std::io::{self, Write as _};
 use std::time::{Duration, Instant};
 
@@ -11,42 +12,32 @@ use parking_lot::Mutex;
 /// The least time between two lines about a lasting condition.
 const REPEAT_MIN: Duration = Duration::from_secs(60);
 
-/// Each kind has its own throttle, so that a frequent warning cannot hide a conflict.
+pub(super) fn log(message: impl Display) {
+    let _ = writeln!(io::stderr(), "headcount: {message}");
+}
+
+/// Each kind has its own throttle, so that a frequent warning cannot hide another.
 #[derive(Default)]
 pub(super) struct Warnings {
-    service: Throttle,
-    conflicts: Throttle,
-}
-
-impl Warnings {
-    pub(super) fn report(&self, warnings: &[String], conflicting: u64) {
-        if !warnings.is_empty() {
-            self.service.warn(&warnings.join("; "));
-        }
-        if conflicting > 0 {
-            self.conflicts.warn(&format!(
-                "{conflicting} conflicting reading(s) repeated an id and revision with other \
-                 values or dimensions, and only one version counts; send a correction with a \
-                 greater revision, and new usage with a new id"
-            ));
-        }
-    }
+    pub service: Throttle,
+    pub conflicts: Throttle,
+    pub refusals: Throttle,
+    pub outage: Throttle,
 }
 
 #[derive(Default)]
-struct Throttle {
+pub(super) struct Throttle {
     last_written: Mutex<Option<Instant>>,
 }
 
 impl Throttle {
-    fn warn(&self, message: &str) {
+    pub(super) fn log(&self, message: impl Display) {
         let mut last_written = self.last_written.lock();
         if last_written.is_some_and(|at| at.elapsed() < REPEAT_MIN) {
             return;
         }
         *last_written = Some(Instant::now());
         drop(last_written);
-        // Posts run in the background, where no caller can take a warning.
-        let _ = writeln!(io::stderr(), "headcount: the service warns: {message}");
+        log(message);
     }
 }
