@@ -175,6 +175,7 @@ class Driver(subprocess.Popen):
     def __init__(self, *command, env=None):
         super().__init__(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=env)
         self.is_busy = self.has_kept = False
+        self.is_rust = Path(command[0]).name == "client_driver"
 
     def open(self, *proxies, **options):
         """No timer fires unless a case asks for it, so a slow machine changes no batch."""
@@ -192,9 +193,20 @@ class Driver(subprocess.Popen):
         assert self.has_answered(WAIT_MAX_S), "the client hangs"
         result = json.loads(self.stdout.readline())
         self.is_busy = False
-        self.has_kept |= isinstance(result, dict) and "kept" in result
+        self.has_kept |= isinstance(result, dict) and ("kept" in result or (self.is_rust and "undelivered" in result))
         return result
 
+    def kept(self, *call):
+        """The ids that a call reports as kept. The Rust driver lists them as undelivered."""
+        result = self(*call)
+        return sorted(row[0] for row in result["undelivered"]) if self.is_rust else result["kept"]
+
     def __call__(self, *call):
+        # A Rust client has no `close`. It ends with its runtime.
+        if self.is_rust and call == ("close",):
+            result = self("flush")
+            self.stdin.close()
+            assert self.wait(WAIT_MAX_S) == 0
+            return result
         self.begin(*call)
         return self.result()

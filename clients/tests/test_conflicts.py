@@ -41,7 +41,7 @@ def post(client: Driver, *readings: dict[str, Any], then: str = "flush") -> Any:
 def test_each_loss_is_raised_once(start: Start) -> None:
     client = start()
     assert post(client, reading("1", 100), reading("2", 100, 2), reading("3", 100)) is None
-    assert client("void_readings", "a", "3") is None
+    assert client("void_readings", "a", ["3"]) is None
     lost = post(client, reading("new", 1), reading("1", 900), reading("2", 70, 1), reading("3", 70, 1))
     assert lost == {"conflicts": [["1", "conflicting"], ["2", "outranked"], ["3", "voided"]]}
     assert client("flush") is None
@@ -80,7 +80,9 @@ def test_only_a_correction_that_may_have_counted_is_silent(start: Start, proxy: 
 def test_the_replay_of_a_dead_client_is_silent(start: Start, proxy: Proxy, service: Service) -> None:
     service.http.post("/readings", json=reading("1", 5, 2)).raise_for_status()
     proxy.faults = [answer(503)] * 1000
-    assert post(start(retry_for=0), reading("1", 70, 1), then="close") == {"kept": ["1"]}
+    client = start(retry_for=0)
+    client("add_reading", reading("1", 70, 1))
+    assert client.kept("close") == ["1"]
     proxy.faults = []
     assert start()("close") is None
     assert proxy.seen[-1].response.json()["conflicts"] == [{"index": 0, "code": "outranked"}]

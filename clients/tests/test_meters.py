@@ -137,7 +137,7 @@ def test_an_earlier_release_refuses_only_readings(client: Driver, proxy: Proxy) 
     assert all("upgrade the service" in client("why", "meters", tenant) for tenant in ("a", "a/b"))
     client("add_reading", reading("a", "r", 1))
     client("add", "a", "event", TIME // 1000)
-    assert client("flush") == {"kept": ["r"]}
+    assert client.kept("flush") == ["r"]
     assert proxy.service.count("a") == 1
 
 

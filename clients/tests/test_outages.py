@@ -18,7 +18,7 @@ READING = {"tenant": "a", "id": "reading", "time": 1746100800000, "values": {"to
 
 Launch = Callable[[str], Driver]
 every_language = pytest.mark.parametrize("name", LANGUAGES)
-# Only these have the options `block` and `keep_trying`, and exit hooks.
+# Only these have the options `block` and `keep_trying`, take passwords in URLs, and work before their first call.
 scripting_languages = pytest.mark.parametrize("name", LANGUAGES[:3])
 
 
@@ -26,13 +26,19 @@ def folder_name(*urls: str, credential: str = "") -> str:
     return hashlib.sha256(("".join(f"{url}\n" for url in sorted(urls)) + credential).encode()).hexdigest()[:32]
 
 
-def leave(client: Driver, proxy: Proxy, *items: tuple[str, str], **options: object) -> None:
+def opened(launch: Launch, name: str, proxy: Proxy, **options: object) -> Driver:
+    client = launch(name)
+    assert client.open(proxy, **options) is None
+    return client
+
+
+def leave(launch: Launch, name: str, proxy: Proxy, *items: tuple[str, str], **options: object) -> None:
     """Closes a client during an outage."""
     proxy.faults = list(DOWN)
-    client.open(proxy, retry_for=0, **options)
+    client = opened(launch, name, proxy, retry_for=0, **options)
     for item in items:
         assert client("add", *item) is None
-    assert client("close") == {"kept": sorted(id for _, id in items)}
+    assert client.kept("close") == sorted(id for _, id in items)
     proxy.faults = []
 
 
@@ -50,7 +56,7 @@ def test_items_outlast_retry_for_and_a_full_queue_raises(
     proxy.faults = list(DOWN)
     client.open(proxy, block=False, retry_for=0, max_pending=2, **options)
     assert client("add", "a", "1") is None
-    assert client("flush") == {"kept": ["1"]}
+    assert client.kept("flush") == ["1"]
     assert client("add", "a", "2") is None
     assert client("add", "a", "3") == {"undelivered": [["3", True]]}
     assert client("count", "a") == {"kept": ["1", "2"]}
@@ -77,7 +83,7 @@ def test_close_spools_and_another_language_delivers(
     client.open(proxy, retry_for=0)
     client("add", "a", "item")
     client("add_reading", READING)
-    assert client("close") == {"kept": ["item", "reading"]}
+    assert client.kept("close") == ["item", "reading"]
     folder = home / "state/headcount" / folder_name(proxy.url)
     assert json.loads((folder / "spool.json").read_text()) == {"version": 1, "urls": [proxy.url]}
     assert {oct(it.stat().st_mode)[-3:] for it in folder.iterdir()} == {"600"} and spooled(home) == ["item", "reading"]
@@ -89,11 +95,10 @@ def test_close_spools_and_another_language_delivers(
     assert service.http.get("/items/a/readings").json()["readings"][0]["values"] == {"tokens": "7"}
 
 
-@every_language
+@scripting_languages
 def test_a_new_client_delivers_without_a_call(launch: Launch, name: str, proxy: Proxy, service: Service) -> None:
-    client = launch(name)
-    leave(client, proxy, ("a", "1"))
-    client.open(proxy)
+    leave(launch, name, proxy, ("a", "1"))
+    opened(launch, name, proxy)
     until(lambda: service.count("a") == 1)
 
 
@@ -129,14 +134,12 @@ def test_a_refusal_that_a_flush_has_collected_is_not_spooled(
 def test_only_the_same_key_inherits_and_no_key_is_written(
     launch: Launch, name: str, proxy: Proxy, service: Service, home: Path
 ) -> None:
-    client = launch(name)
-    leave(client, proxy, ("a", "1"), key="hunter2")
+    leave(launch, name, proxy, ("a", "1"), key="hunter2")
     [folder] = (home / "state/headcount").iterdir()
     assert folder.name == folder_name(proxy.url, credential="hunter2")
     assert not any(b"hunter2" in it.read_bytes() for it in folder.iterdir())
     for options, count in ({}, 0), ({"key": "other"}, 0), ({"key": "hunter2"}, 1):
-        client.open(proxy, **options)
-        assert (client("close"), service.count("a")) == (None, count)
+        assert (opened(launch, name, proxy, **options)("close"), service.count("a")) == (None, count)
 
 
 @scripting_languages
@@ -148,29 +151,27 @@ def test_the_name_has_sorted_urls_and_their_password(
     client = launch(name)
     client.open(*(SimpleNamespace(url=url.replace("//", "//ann:p%40ss@") + "/") for url in urls), retry_for=0)
     client("add", "a", "1")
-    assert client("close") == {"kept": ["1"]}
+    assert client.kept("close") == ["1"]
     assert [it.name for it in (home / "state/headcount").iterdir()] == [folder_name(*urls, credential="ann:p@ss")]
 
 
 @every_language
 def test_inherited_items_fail_no_call(launch: Launch, name: str, proxy: Proxy, home: Path) -> None:
-    client = launch(name)
-    leave(client, proxy, ("a", "1"), ("a", ""))
+    leave(launch, name, proxy, ("a", "1"), ("a", ""))
     refuse_posts(proxy)
-    client.open(proxy)
+    client = opened(launch, name, proxy)
     assert (client("flush"), client("count", "a"), client("close")) == (None, 0, None)
     assert spooled(home) == ["", "1"]
     proxy.faults = []
-    client.open(proxy)
+    client = opened(launch, name, proxy)
     assert (client("flush"), client("count", "a"), spooled(home)) == (None, 1, [])
 
 
-@every_language
+@scripting_languages
 def test_an_erasure_discards_what_is_kept_or_inherited(launch: Launch, name: str, proxy: Proxy, home: Path) -> None:
-    client = launch(name)
-    leave(client, proxy, ("a", "inherited a"), ("b", "inherited b"))
+    leave(launch, name, proxy, ("a", "inherited a"), ("b", "inherited b"))
     refuse_posts(proxy)
-    client.open(proxy)
+    client = opened(launch, name, proxy)
     for tenant in "ab":
         client("add", tenant, tenant)
     assert (client("erase", "a"), client("reopen", "a"), client("flush")) == (None, True, {"kept": ["b"]})
@@ -180,24 +181,29 @@ def test_an_erasure_discards_what_is_kept_or_inherited(launch: Launch, name: str
 
 
 @every_language
+def test_an_erasure_discards_what_is_inherited(launch: Launch, name: str, proxy: Proxy, home: Path) -> None:
+    leave(launch, name, proxy, ("a", "erased"), ("b", "stays"))
+    refuse_posts(proxy)
+    assert opened(launch, name, proxy)("erase", "a") is None and spooled(home) == ["stays"]
+
+
+@every_language
 def test_the_temporary_folder_is_the_fallback_only_if_it_is_private(
     launch: Launch, name: str, proxy: Proxy, service: Service, home: Path
 ) -> None:
     (home / "state").write_text("no folder")
-    client, root = launch(name), home / f"headcount-{os.geteuid()}"
-    leave(client, proxy, ("a", "1"))
+    root = home / f"headcount-{os.geteuid()}"
+    leave(launch, name, proxy, ("a", "1"))
     assert spooled(home) == ["1"] and (root / folder_name(proxy.url)).is_dir()
     root.chmod(0o777)
-    client.open(proxy)
-    assert (client("close"), service.count("a")) == (None, 0)
+    assert (opened(launch, name, proxy)("close"), service.count("a")) == (None, 0)
     proxy.faults = list(DOWN)
-    client.open(proxy, retry_for=0)
+    client = opened(launch, name, proxy, retry_for=0)
     client("add", "a", "2")
     assert client("close") == {"undelivered": [["2", True]]} and spooled(home) == ["1"]
     root.chmod(0o700)
     proxy.faults = []
-    client.open(proxy)
-    assert (client("close"), service.count("a")) == (None, 1)
+    assert (opened(launch, name, proxy)("close"), service.count("a")) == (None, 1)
 
 
 def test_the_command_shows_and_delivers_default_spools(
@@ -209,9 +215,8 @@ def test_the_command_shows_and_delivers_default_spools(
         return done.returncode, done.stdout + done.stderr
 
     assert command("--flush") == (0, "0 item(s) wait: this user has no default spool\n")
-    client = launch("python")
-    leave(client, proxy, ("a", "1"))
-    leave(client, proxy, ("b", "1"), ("b", "2"), key="secret")
+    leave(launch, "python", proxy, ("a", "1"))
+    leave(launch, "python", proxy, ("b", "1"), ("b", "2"), key="secret")
     status, said = command()
     assert status == 0 and all(f"\n{count} item(s) wait for {proxy.url}\n" in said for count in (1, 2))
     status, said = command("--flush")

@@ -104,7 +104,7 @@ def test_a_retry_after_beyond_the_budget_ends_a_flush_and_keeps_the_items(client
     proxy.faults = [answer(503, headers={"Retry-After": formatdate(time.time() + 86400, usegmt=True)})]
     client.open(proxy, retry_for=5)
     client("add", "a", "1")
-    assert client("flush") == {"kept": ["1"]}
+    assert client.kept("flush") == ["1"]
     assert len(proxy.seen) == 1
 
 
@@ -252,7 +252,7 @@ def test_an_outage_keeps_what_was_taken_and_a_full_queue_refuses_the_rest(client
     client.open(proxy, retry_for=0, batch_size=2, max_pending=5)
     results = [client("add", "a", str(n)) for n in range(8)]
     assert results == [None] * 5 + [{"undelivered": [[id, True]]} for id in "567"]
-    assert client("flush") == client("count", "a") == {"kept": list("01234")}
+    assert client.kept("flush") == client.kept("count", "a") == list("01234")
     service.start()
     until(lambda: service.count("a") == 5)
     assert client("flush") is None
@@ -264,7 +264,7 @@ def test_a_refusal_of_every_post_is_no_acknowledgement_and_keeps_the_items(clien
     for id, fault in enumerate([*others, problem(401, "key-required"), problem(404, "not-found")]):
         proxy.faults = [fault] * 1000
         client("add", "a", str(id))
-        assert client("flush") == {"kept": [str(id)]}
+        assert client.kept("flush") == [str(id)]
         proxy.faults = []
         until(lambda count=id + 1: proxy.service.count("a") == count)
         assert client("flush") is None
@@ -304,7 +304,7 @@ def test_a_response_of_something_else_at_all_urls_ends_a_flush_at_once(client, p
         client("add", tenant, tenant)
     for fault in FOREIGN:
         proxy.faults, second.faults = [fault] * 1000, [fault] * 1000
-        assert client("flush") == {"kept": ["a", "b"]}
+        assert client.kept("flush") == ["a", "b"]
     assert proxy.seen and second.seen
 
 
