@@ -1,18 +1,13 @@
 //! Senders that never read a response: fields that the URL names, and the report of flagged items.
 //!
-//! Invariant: what docs/guides/shippers.md says of the service has a test here or in
+//! Invariant: what docs/guides/shippers.md says of the service has a test in this folder or in
 //! `crates/parse`.
-
-use std::io::Write;
-use std::process::Command;
 
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::node::{ApiResponse, Node, free_address, run};
+use crate::node::{ApiResponse, Node, run};
 use crate::security::keys::add;
-use headcount_testkit::reaper;
-use headcount_testkit::wait::until;
 
 const NOON: &str = "2025-05-01T12:00:00Z";
 
@@ -174,62 +169,6 @@ async fn a_key_sees_and_names_only_its_tenants_in_the_report() {
     assert_eq!(flagged(&node, &metrics).await, ["left-out id 4", forbidden]);
     let own = ["left-out id 1", "left-out id a 1", forbidden];
     assert_eq!(flagged(&node, &write_a).await, own);
-}
-
-#[tokio::test]
-async fn syslog_ng_ships_a_log_past_an_erased_tenant_a_broken_line_and_an_outage() {
-    let (dir, address) = (
-        tempfile::tempdir().expect("a directory"),
-        free_address().to_string(),
-    );
-    let path = |name: &str| dir.path().join(name).display().to_string();
-    let page = Vec::from_iter(include_str!("../../../docs/guides/shippers.md").split("```"));
-    let config = (page[3].replace("localhost:3000", &address))
-        .replace("/var/log/app.jsonl", &path("app.jsonl"))
-        .replace("/var/lib/syslog-ng", &path(""));
-    let config = format!("@version: 3.38\noptions {{ time-reopen(1); }};{config}");
-    std::fs::write(path("conf"), config).expect("written");
-    let mut log = std::fs::File::create(path("app.jsonl")).expect("a file");
-    let mut write = |tenant: &str, id: u32| {
-        let line = page[1].trim_start_matches("json\n").replace("acme", tenant);
-        write!(log, "{}", line.replace(":7", &format!(":{id}"))).expect("written");
-    };
-    let flags = ["--listen", &address];
-    let mut node = Node::start(&flags);
-    ApiResponse::of(node.request(Method::DELETE, "/tenants/gone")).await;
-    for (tenant, id) in [
-        ("acme", 1),
-        ("gone", 1),
-        ("\"", 1),
-        ("acme", 2),
-        ("acme", 1),
-    ] {
-        write(tenant, id);
-    }
-    let mut command = Command::new("sh");
-    // This directory is in that of all builds, beside the tools.
-    command.arg(concat!(
-        env!("CARGO_TARGET_TMPDIR"),
-        "/../tools/syslog-ng/run"
-    ));
-    command.args(["--foreground", "--no-caps", "--cfgfile", &path("conf")]);
-    command.args(["--persist-file", &path("state"), "--pidfile", &path("pid")]);
-    let mut shipper = reaper::spawn(command.args(["--control", &path("control")]));
-    let counts = async |node: &Node, ids: u32| {
-        let total = async || {
-            Some(at_noon(node, "acme").await)
-                .filter(|total| *total == ids)
-                .ok_or("less")
-        };
-        until("the shipped lines", total).await
-    };
-    counts(&node, 2).await;
-    let expected = ["left-out erased gone 1", "left-out not-an-object 1"];
-    assert_eq!(flagged(&node, "").await, expected);
-    (3..=2_500).for_each(|id| write("acme", id));
-    node.kill_and_restart(&flags);
-    counts(&node, 2_500).await;
-    reaper::kill(&mut shipper);
 }
 
 #[tokio::test]

@@ -129,7 +129,7 @@ async fn lines_count_past_broken_erased_and_forbidden_ones_and_an_outage() {
     let mut node = Node::start_in(&data_dir, &flags);
     let erasure = node.request(Method::DELETE, "/tenants/gone");
     ApiResponse::of(erasure.bearer_auth(&admin)).await;
-    for tenant in ["acme", "gone", "\"", "acme"] {
+    for tenant in ["acme", "gone", "\"", "globex", "acme"] {
         shipper.append(&line(tenant, 0, 0));
     }
     shipper.append(&line("acme", 1, 0));
@@ -144,7 +144,7 @@ async fn lines_count_past_broken_erased_and_forbidden_ones_and_an_outage() {
     }));
     rows.sort_by_key(|(reason, _)| *reason);
     let once = &Value::from(1);
-    let expected = ["erased", "not-an-object"].map(|reason| (reason, once));
+    let expected = ["erased", "forbidden", "not-an-object"].map(|reason| (reason, once));
     assert_eq!(rows, expected);
 
     shipper.append(&lines(2..2_500, 0));
@@ -155,7 +155,7 @@ async fn lines_count_past_broken_erased_and_forbidden_ones_and_an_outage() {
 
 #[tokio::test]
 async fn long_lines_count_through_nginx_and_an_overlong_one_stops_no_other() {
-    let (mut shipper, node) = (Shipper::new(), Node::start(&["--body-bytes-max=10MiB"]));
+    let (mut shipper, node) = (Shipper::new(), Node::start(&[]));
     let proxy = Proxy::at_the_root(&node).await;
     // A thousand of these exceed the service's limit.
     shipper.append(&lines(0..1_200, 12_000));
