@@ -27,6 +27,7 @@ mod spend;
 mod taking_back;
 mod tenants;
 mod usage;
+mod void_lookups;
 mod wrong_protocol;
 
 pub use batching::{
@@ -55,6 +56,7 @@ pub use spend::{Limit, LimitState, SpendError, SpendOutcome};
 pub use taking_back::{CounterPurge, ErasurePreview, PurgeStatus};
 pub use tenants::{TenantsPage, TenantsRequest};
 pub use usage::{Bucket, Rolling, TenantUsage, UsagePage, UsagePageRequest, UsageRequest};
+pub use void_lookups::{ItemLookup, ItemToVoid};
 
 /// Returns the root cause of an error, which says more than that a request failed.
 pub fn cause(error: &reqwest::Error) -> String {

@@ -9,8 +9,8 @@ use futures_util::future::BoxFuture;
 use headcount_counter::LocalCounter;
 use headcount_model::Growth;
 use headcount_rpc::{
-    Answering, Answers, ErasureReply, ErasureRequest, MeterQuery, Peer, Query, QueryError,
-    ReadRequirement, Replica, SnapshotStream, Status,
+    Answering, Answers, ErasureReply, ErasureRequest, ItemsQuery, MeterQuery, Peer, Query,
+    QueryError, ReadRequirement, Replica, SnapshotStream, Status,
 };
 use headcount_store::StoreReader;
 
@@ -80,6 +80,10 @@ impl<R: StoreReader> Replica for Unadmitted<R> {
     }
 
     fn meters(&self) -> Option<&dyn Answers<MeterQuery>> {
+        Some(self)
+    }
+
+    fn items(&self) -> Option<&dyn Answers<ItemsQuery>> {
         Some(self)
     }
 }

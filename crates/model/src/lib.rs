@@ -23,6 +23,7 @@ pub use items::grouped_items::NewBits as Marks;
 pub use items::grouped_items::*;
 pub use items::grouper::*;
 pub use items::item::*;
+pub use items::look_up::*;
 pub use items::quarter::*;
 pub use placement::counter_history::*;
 pub use placement::counter_name::*;

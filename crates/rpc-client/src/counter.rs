@@ -41,13 +41,13 @@ use headcount_client::{ClientError, cause};
 use headcount_model::{CounterName, Growth, Requirement, Shape};
 use headcount_rpc::messages::{
     CONTAINS_PATH, COUNTS_PATH, CountsAnswers, CountsGroup, ERASURE_PATH, Expired, GROWTH_PATH,
-    GroupPart, GroupedQuery, HASHED_METERS_PATH, LIST_PATH, METERS_PATH, Message, Outcome, Request,
-    SHAPED_USAGE_PATH, SNAPSHOT_PATH, STATUS_PATH, USAGE_PATH, WAIT_MAX,
+    GroupPart, GroupedQuery, HASHED_METERS_PATH, ITEMS_PATH, LIST_PATH, METERS_PATH, Message,
+    Outcome, Request, SHAPED_USAGE_PATH, SNAPSHOT_PATH, STATUS_PATH, USAGE_PATH, WAIT_MAX,
 };
 use headcount_rpc::{
     Answer, Answering, Answers, ColdEpochs, ContainsQuery, CountsQuery, ERASURE_TIMEOUT,
-    ErasureReply, ErasureRequest, ListQuery, MeterQuery, Peer, Query, QueryError, ReadRequirement,
-    Replica, SnapshotStream, Status, UsageQuery,
+    ErasureReply, ErasureRequest, ItemsQuery, ListQuery, MeterQuery, Peer, Query, QueryError,
+    ReadRequirement, Replica, SnapshotStream, Status, UsageQuery,
 };
 
 /// How long a request continues when its caller is gone, because another counter was faster.
@@ -267,7 +267,9 @@ impl RemoteCounter {
             let _ = answer.send(result);
         });
         let body = match answered.await {
-            Ok(Err(failure)) if path == HASHED_METERS_PATH && failure.is_not_found() => {
+            Ok(Err(failure))
+                if [HASHED_METERS_PATH, ITEMS_PATH].contains(&path) && failure.is_not_found() =>
+            {
                 Err(RequestFailure::Answer(QueryError::Unknown))
             }
             Ok(body) => body,
@@ -351,6 +353,7 @@ macro_rules! remote_queries {
 
 remote_queries! {
     ContainsQuery, |_| None, |_| CONTAINS_PATH;
+    ItemsQuery, |_| None, |_| ITEMS_PATH;
     ListQuery, |query| Some(Subject::Listing { limit: query.range.limit }), |_| LIST_PATH;
     UsageQuery, |_| None, |query| match query.shape() {
         Shape::Plain => USAGE_PATH,
@@ -477,6 +480,10 @@ impl Replica for RemoteCounter {
     }
 
     fn meters(&self) -> Option<&dyn Answers<MeterQuery>> {
+        Some(self)
+    }
+
+    fn items(&self) -> Option<&dyn Answers<ItemsQuery>> {
         Some(self)
     }
 }

@@ -12,6 +12,7 @@
 
 mod cold_epochs;
 mod erasure;
+mod items;
 pub mod messages;
 mod meters;
 mod query;
@@ -19,6 +20,7 @@ mod usage;
 
 pub use cold_epochs::{ColdEpochs, ColdPages, PAGE_EPOCHS_MAX};
 pub use erasure::{ERASED_PAGE_MAX, ERASURE_TIMEOUT, ErasureReply, ErasureRequest, TakenBack};
+pub use items::ItemsQuery;
 pub use messages::spend::{ForwardError, SpendForwarder};
 pub use meters::MeterQuery;
 pub use query::{
@@ -89,6 +91,11 @@ where
     fn meters(&self) -> Option<&dyn Answers<MeterQuery>> {
         None
     }
+
+    /// The handler of look-ups of many items, which fail if this is `None`.
+    fn items(&self) -> Option<&dyn Answers<ItemsQuery>> {
+        None
+    }
 }
 
 /// A query that any [`Replica`] can be asked.
@@ -126,6 +133,19 @@ impl ReplicaQuery for MeterQuery {
                 let unknown = QueryError::Store("it knows no readings".to_owned());
                 std::future::ready(Err(unknown)).boxed()
             }
+        }
+    }
+}
+
+impl ReplicaQuery for ItemsQuery {
+    fn ask<'a>(
+        &'a self,
+        replica: &'a dyn Replica,
+        requirement: &'a ReadRequirement,
+    ) -> Answering<'a, Self> {
+        match replica.items() {
+            Some(items) => items.read(self, requirement),
+            None => std::future::ready(Err(QueryError::Unknown)).boxed(),
         }
     }
 }

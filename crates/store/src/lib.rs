@@ -41,9 +41,9 @@ use std::sync::Arc;
 use parking_lot::RwLockReadGuard;
 
 use headcount_model::{
-    BatchId, GroupName, Growth, ItemHash, KeptGeneration, MeterAnswer, MeterQuestion, NewBits,
-    Partition, PartitionCounts, Partitioning, Position, PurgeProgress, TenantItems, TenantName,
-    TenantRange, Verdict,
+    AskedItems, BatchId, FoundItems, GroupName, Growth, ItemHash, KeptGeneration, MeterAnswer,
+    MeterQuestion, NewBits, Partition, PartitionCounts, Partitioning, Position, PurgeProgress,
+    TenantItems, TenantName, TenantRange, Verdict,
 };
 
 /// Disk space and memory that a store uses.
@@ -406,6 +406,17 @@ pub trait StoreReader: Clone + Send + Sync + 'static {
         let is_voided = self.look_up_void(committed, tenant, hash);
         let counts = self.look_up(committed, tenant, hash);
         counts.zip_with(is_voided, |counts, is_voided| (counts, is_voided))
+    }
+
+    /// Begins to look up many items with their events, as [`usage`](Self::usage) does. A reader
+    /// without support for that fails.
+    fn look_up_many(
+        &self,
+        _committed: &RwLockReadGuard<'_, CommittedState>,
+        _asked: &AskedItems,
+    ) -> PendingRead<Scan<FoundItems>> {
+        let failed = StoreError::io("look up items in", std::path::Path::new("this store"));
+        PendingRead::Failed(failed(std::io::ErrorKind::Unsupported.into()))
     }
 
     /// The progress of the last [purge](Store::purge). Must not be called while a

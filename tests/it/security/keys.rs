@@ -34,6 +34,10 @@ fn request(node: &Node, method: Method, path: &str, key: &str) -> RequestBuilder
             "id": "6", "tenant": "eu-1", "time": 1_746_057_600, "values": {"m": 1},
             "limits": [{"meter": "m", "max": 9}],
         }));
+    } else if path == "/voids/look-up" {
+        request = request.json(&json!([{"id": "5", "tenant": "eu-1"}]));
+    } else if path == "/readings/voids/look-up" {
+        request = request.json(&json!({"ids": ["5"], "tenant": "eu-1"}));
     } else if method == Method::POST {
         request = request.json(&json!({"id": "5", "tenant": "eu-1"}));
     }
@@ -45,7 +49,9 @@ fn request(node: &Node, method: Method, path: &str, key: &str) -> RequestBuilder
 
 /// What each route answers without a key, and with the keys of [`make_keys`]: `.` is a success, `k`
 /// is 401, `s` is 403.
-const ANSWERS: [(&str, &str, &str); 59] = [
+const ANSWERS: [(&str, &str, &str); 61] = [
+    ("POST", "/voids/look-up", "kkkks.s..s"),
+    ("POST", "/readings/voids/look-up", "kkkks.s..s"),
     ("POST", "/items", "kkkk.ss..s"),
     ("POST", "/spend", "kkkksss..s"),
     ("POST", "/events", "kkkk.ss..s"),

@@ -15,11 +15,12 @@ use super::PartitionedCoordinator;
 use crate::read::combine::has_many_names;
 use crate::{Combine, Consistency, Read, ReadError, ReadOptions};
 use headcount_model::{
-    DISTINCT_PAIRS_MAX, Decimal, Growth, ItemHash, MeterAnswer, MeterQuestion, Partition,
-    Partitioning, TenantGrowth, TenantName, TotalsOf,
+    DISTINCT_PAIRS_MAX, Decimal, FoundItems, Growth, ItemHash, MeterAnswer, MeterQuestion,
+    Partition, Partitioning, TenantGrowth, TenantName, TotalsOf,
 };
 use headcount_rpc::{
-    ContainsQuery, CountsQuery, ListQuery, MeterQuery, ReplicaQuery, Scanned, UsageQuery,
+    ContainsQuery, CountsQuery, ItemsQuery, ListQuery, MeterQuery, ReplicaQuery, Scanned,
+    UsageQuery,
 };
 use headcount_runtime::workers::off_workers_if;
 
@@ -101,6 +102,38 @@ impl Divide for ContainsQuery {
 
     fn sum(&self, answers: Vec<bool>) -> bool {
         answers.contains(&true)
+    }
+}
+
+impl Divide for ItemsQuery {
+    fn counts_any(&self, found: &FoundItems, is_selected: impl Fn(&TenantName) -> bool) -> bool {
+        found.items.keys().any(is_selected)
+    }
+
+    fn concerns(&self, partitioning: Partitioning, partition: Partition) -> bool {
+        self.items.iter().any(|(tenant, ids)| {
+            let partitioning = partitioning.of_tenant(tenant.as_str());
+            ids.keys().any(|id| partitioning.of(id) == partition)
+        })
+    }
+
+    fn narrowed(&self, partitioning: Partitioning, partition: Partition) -> Option<Self> {
+        let items = self.items.iter().filter_map(|(tenant, ids)| {
+            let partitioning = partitioning.of_tenant(tenant.as_str());
+            let own = ids
+                .iter()
+                .filter(|(id, _)| partitioning.of(id) == partition);
+            let own = BTreeMap::from_iter(own.map(|(id, expected)| (*id, expected.clone())));
+            (!own.is_empty()).then(|| (tenant.clone(), own))
+        });
+        let (items, key) = (items.collect(), self.key.clone());
+        Some(Self { items, key })
+    }
+
+    fn sum(&self, answers: Vec<FoundItems>) -> FoundItems {
+        answers
+            .iter()
+            .fold(FoundItems::default(), FoundItems::merged)
     }
 }
 

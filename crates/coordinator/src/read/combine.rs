@@ -8,10 +8,11 @@
 use std::collections::BTreeSet;
 
 use headcount_model::{
-    MeterAnswer, Partition, PartitionCounts, Partitioning, Requirement, TenantName,
+    FoundItems, MeterAnswer, Partition, PartitionCounts, Partitioning, Requirement, TenantName,
 };
 use headcount_rpc::{
-    Answer, ContainsQuery, CountsQuery, ListQuery, Listing, MeterQuery, Query, Scanned, UsageQuery,
+    Answer, ContainsQuery, CountsQuery, ItemsQuery, ListQuery, Listing, MeterQuery, Query, Scanned,
+    UsageQuery,
 };
 use headcount_runtime::workers::off_workers_if;
 
@@ -163,6 +164,15 @@ impl Combine for ContainsQuery {
 
     fn is_voided(&self, selection: &Selection<Self::Value>) -> bool {
         selection.chosen().any(|answer| answer.value.voided)
+    }
+}
+
+impl Combine for ItemsQuery {
+    type Output = FoundItems;
+
+    fn combine(&self, selection: &Selection<FoundItems>) -> FoundItems {
+        let answers = selection.chosen().map(|answer| &answer.value);
+        answers.fold(FoundItems::default(), FoundItems::merged)
     }
 }
 

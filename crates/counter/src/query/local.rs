@@ -22,7 +22,8 @@ use super::waiting::Lack;
 use headcount_model::{BatchId, Growth, NOT_RESTORED, Partition, RESTORED_EPOCH, TenantRange};
 use headcount_rpc::{
     Answer, Answering, Answers, Contains, ContainsQuery, CountsQuery, ErasureReply, ErasureRequest,
-    GROWTH_TENANTS, ListQuery, Listing, MeterQuery, QueryError, ReadRequirement, Replica, Status,
+    GROWTH_TENANTS, ItemsQuery, ListQuery, Listing, MeterQuery, QueryError, ReadRequirement,
+    Replica, Status,
 };
 use headcount_store::{PendingRead, StoreReader};
 
@@ -306,6 +307,10 @@ impl<R: StoreReader> Replica for LocalCounter<R> {
     }
 
     fn meters(&self) -> Option<&dyn Answers<MeterQuery>> {
+        Some(self)
+    }
+
+    fn items(&self) -> Option<&dyn Answers<ItemsQuery>> {
         Some(self)
     }
 }

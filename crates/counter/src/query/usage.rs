@@ -1,4 +1,4 @@
-//! Answers usage and meter queries. Short scans run immediately, long scans a few at a time.
+//! Answers the queries that scan. Short scans run immediately, long scans a few at a time.
 //!
 //! Invariant: a scan ends when its query is dropped, except for one seeding of a running total in
 //! each store. A queued query pins no memtable and no file of the store.
@@ -14,8 +14,8 @@ use super::answer::CommittedGuard;
 use super::turns::{Number, ScanSlot, Turns};
 use crate::LocalCounter;
 use headcount_rpc::{
-    Answer, Answering, Answers, MeterQuery, QueryError, ReadRequirement, SCAN_TIME_MAX, Scanned,
-    Share, UsageQuery,
+    Answer, Answering, Answers, ItemsQuery, MeterQuery, QueryError, ReadRequirement, SCAN_TIME_MAX,
+    Scanned, Share, UsageQuery,
 };
 use headcount_store::usage::{MayContinue, RunScan, Scan, UsageOf};
 use headcount_store::{PendingRead, StoreReader};
@@ -101,6 +101,25 @@ impl<R: StoreReader> Answers<MeterQuery> for LocalCounter<R> {
             if query.question.begins_before(value.horizon) {
                 return Err(QueryError::Expired(value.horizon));
             }
+            Ok(Answer { coverage, value })
+        }
+        .boxed()
+    }
+}
+
+impl<R: StoreReader> Answers<ItemsQuery> for LocalCounter<R> {
+    fn read<'a>(
+        &'a self,
+        query: &'a ItemsQuery,
+        requirement: &'a ReadRequirement,
+    ) -> Answering<'a, ItemsQuery> {
+        async move {
+            let begin = |committed: &CommittedGuard<'_>, _| {
+                self.reader.look_up_many(committed, &query.items)
+            };
+            let Answer { coverage, value } =
+                self.scanned(requirement, query.share(), begin).await?;
+            let value = value.map_err(|_| QueryError::Busy)?;
             Ok(Answer { coverage, value })
         }
         .boxed()

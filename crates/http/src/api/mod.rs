@@ -12,6 +12,7 @@
 //! | `metering` | readings and meters |
 //! | `spend` | readings with limits |
 //! | `operation` | health, metrics, cluster state, erasure, expiry and purges |
+//! | `void_lookups` | what `headcount void` asks before it voids |
 //! | `by_query`, `docs` | the aliases under `/tenant`, and the API page |
 
 mod by_query;
@@ -23,15 +24,18 @@ mod openapi_types;
 pub(crate) mod operation;
 pub(crate) mod post;
 pub(crate) mod spend;
+mod void_lookups;
 
 use std::sync::Arc;
 
+use axum::http::Method;
 use utoipa::OpenApi;
 use utoipa_axum::routes;
 
 use self::ids::{cohorts, counts, events, items, tenants, usage, voids};
 use self::metering::{meter_total, meters, reading_list, reading_lookup, readings};
 use self::operation::{counters, erasure, expiry, flagged, growth, health, purge};
+use self::void_lookups::{ITEMS_ROUTE, READINGS_ROUTE, look_up_items, look_up_readings};
 use crate::app::App;
 use crate::request::grant::Needed;
 use crate::route_table::{Fast, RouteTable};
@@ -63,6 +67,8 @@ pub(crate) fn public_routes() -> RouteTable<Arc<App>> {
         .described(read, routes!(meters::get_all_meters))
         .described(read, routes!(growth::get_growing))
         .all_described(read, by_query::reads())
+        .plain(read, Method::POST, ITEMS_ROUTE, look_up_items)
+        .plain(read, Method::POST, READINGS_ROUTE, look_up_readings)
         .described(delete, routes!(readings::void_reading))
         .described(delete, routes!(readings::post_reading_voids))
         .described(delete, routes!(voids::void_item))

@@ -40,13 +40,13 @@ use headcount_coordinator::CounterInfo;
 use headcount_model::CounterName;
 use headcount_rpc::messages::{
     CONTAINS_PATH, COUNTER_HEADER, COUNTS_PATH, CountsAnswers, CountsGroup, ERASURE_PATH, Expired,
-    GROWTH_PATH, HASHED_METERS_PATH, LIST_PATH, METERS_PATH, Message, NODE_COUNTS_PATH,
+    GROWTH_PATH, HASHED_METERS_PATH, ITEMS_PATH, LIST_PATH, METERS_PATH, Message, NODE_COUNTS_PATH,
     NODE_LIST_PATH, NODE_METERS_PATH, NODE_REPORTS_PATH, NodeCountsGroup, Request as Asked,
     SHAPED_USAGE_PATH, SNAPSHOT_PATH, STATUS_PATH, USAGE_PATH, WAIT_MAX,
 };
 use headcount_rpc::{
-    Answer, ContainsQuery, CountsQuery, ListQuery, MeterQuery, Peer, QueryError, ReadRequirement,
-    ReplicaQuery, Status, UsageQuery,
+    Answer, ContainsQuery, CountsQuery, ItemsQuery, ListQuery, MeterQuery, Peer, QueryError,
+    ReadRequirement, ReplicaQuery, Status, UsageQuery,
 };
 use headcount_runtime::supervisor::Supervisor;
 use headcount_runtime::workers::{SHORT_JSON_BYTES_MAX, off_workers_if};
@@ -181,6 +181,7 @@ pub fn counter_routes(app: CounterApp) -> Routes {
             CONTAINS_PATH,
             post_query::<ContainsQuery>,
         )
+        .signed(guard, Method::POST, ITEMS_PATH, post_query::<ItemsQuery>)
         .signed(guard, Method::POST, LIST_PATH, post_query::<ListQuery>)
         .signed(guard, Method::POST, USAGE_PATH, post_query::<UsageQuery>)
         .signed(

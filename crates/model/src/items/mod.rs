@@ -7,5 +7,6 @@ pub(crate) mod grouped_items;
 pub(crate) mod grouper;
 pub(crate) mod id_hasher;
 pub(crate) mod item;
+pub(crate) mod look_up;
 pub(crate) mod name_order;
 pub(crate) mod quarter;

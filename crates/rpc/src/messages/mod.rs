@@ -11,6 +11,7 @@
 //! | `POST /node/list` | [`ReadGroup`] of `ListQuery` | the same |
 //! | `POST /node/meters` | [`ReadGroup`] of `MeterQuery` | the same |
 //! | `POST /contains` | [`Request`]`<ContainsQuery>` | [`Answer`]`<Contains>` |
+//! | `POST /items` | [`Request`]`<ItemsQuery>` | [`Answer`]`<FoundItems>` |
 //! | `POST /list` | [`Request`]`<ListQuery>` | [`Answer`]`<Listing>` |
 //! | `POST /usage` | [`Request`]`<UsageQuery>` | [`Answer`]`<Scanned>` |
 //! | `POST /usage/shaped` (windows, cohorts) | the same | the same |
@@ -70,6 +71,8 @@ pub const NODE_LIST_PATH: &str = "/internal/v1/node/list";
 pub const NODE_METERS_PATH: &str = "/internal/v1/node/meters";
 /// The path of queries for one item.
 pub const CONTAINS_PATH: &str = "/internal/v1/contains";
+/// The path of queries for many items, which release 0.10 lacks.
+pub const ITEMS_PATH: &str = "/internal/v1/items";
 /// The path of queries for a list of tenants.
 pub const LIST_PATH: &str = "/internal/v1/list";
 /// The path of queries for usage.

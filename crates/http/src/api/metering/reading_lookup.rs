@@ -22,6 +22,7 @@ use crate::request::known::{ByIdParams, IDS, Param, ReadParams, TENANT};
 use crate::request::params::{PathParams, QueryParams, item_hash};
 use crate::response::Whole;
 use headcount_calendar::UtcTime;
+use headcount_coordinator::ReadOptions;
 use headcount_model::{Decimal, ExpiredRevisions, ItemHash, MeterAnswer, MeterQuestion, Versions};
 use headcount_runtime::workers::off_workers_if;
 
@@ -167,24 +168,33 @@ pub(crate) async fn get_readings_by_id(
         params.take(TENANT)?,
         params.read_options(app.coordinator.partitioning())?,
     );
-    let hashes = params
-        .all(IDS)
-        .map(item_hash)
-        .collect::<Result<Vec<_>, _>>()?;
-    let Param { min, max, .. } = *IDS;
-    if !(min..=max).contains(&hashes.len()) {
-        return Err(Problem::invalid_parameter(format!(
-            "id must be given {min} to {max} times."
-        )));
-    }
-    let question = MeterQuestion::ById(grant.tenant(&name)?, hashes.iter().copied().collect());
     let reads = MeterReads {
         app: &app,
         caller: &caller,
         grant: &grant,
     };
+    by_id(reads, &name, &Vec::from_iter(params.all(IDS)), options).await
+}
+
+/// Answers with the effective values of `ids` of the tenant `name`.
+pub(crate) async fn by_id(
+    reads: MeterReads<'_>,
+    name: &str,
+    ids: &[&str],
+    options: ReadOptions,
+) -> Result<Whole, Problem> {
+    let MeterReads { app, grant, .. } = reads;
+    let Param { min, max, .. } = *IDS;
+    if !(min..=max).contains(&ids.len()) {
+        return Err(Problem::invalid_parameter(format!(
+            "id must be given {min} to {max} times."
+        )));
+    }
+    let hashes = ids.iter().copied().map(item_hash);
+    let hashes = hashes.collect::<Result<Vec<_>, _>>()?;
+    let question = MeterQuestion::ById(grant.tenant(name)?, hashes.iter().copied().collect());
     let read = reads.ask(question, options).await?;
-    let erased = read.value.by_id.is_empty() && app.is_erased(&name).await;
+    let erased = read.value.by_id.is_empty() && app.is_erased(name).await;
     let is_long = are_long(
         hashes
             .iter()
@@ -202,10 +212,10 @@ pub(crate) async fn get_readings_by_id(
         if !repeats_fit(&read.value, &hashes) {
             return Err(too_large());
         }
-        let readings = params.all(IDS).zip(&hashes).map(|(id, hash)| {
+        let readings = ids.iter().zip(&hashes).map(|(id, hash)| {
             let (voided, meters) = &found[hash];
             ReadingAnswer {
-                tenant: &name,
+                tenant: name,
                 id,
                 voided: *voided,
                 meters,
@@ -216,7 +226,7 @@ pub(crate) async fn get_readings_by_id(
         });
         let readings = readings.collect();
         let exact = read.exact;
-        app.large_answer(&grant, &ReadingsByIdAnswer { readings, exact })
+        app.large_answer(grant, &ReadingsByIdAnswer { readings, exact })
     })
 }
 

@@ -20,6 +20,7 @@ pub(crate) mod cache;
 mod cursor;
 mod ids;
 mod in_memory;
+pub(crate) mod look_up;
 mod older;
 pub(crate) mod plan;
 mod slice;

@@ -36,9 +36,9 @@ use crate::{
     StoreStats, StoredPosition, TenantCounts, TenantNumber,
 };
 use headcount_model::{
-    GroupName, Growth, Horizon, ItemHash, ItemHashes, KeptGeneration, Measure, MeterAnswer,
-    MeterQuestion, PartitionCounts, Partitioning, PurgeProgress, Shape, TenantItems, TenantName,
-    TenantRange, Usage,
+    AskedItems, FoundItems, GroupName, Growth, Horizon, ItemHash, ItemHashes, KeptGeneration,
+    Measure, MeterAnswer, MeterQuestion, PartitionCounts, Partitioning, PurgeProgress, Shape,
+    TenantItems, TenantName, TenantRange, Usage,
 };
 
 /// A reader of a [`DiskStore`](crate::disk::DiskStore).
@@ -148,6 +148,15 @@ impl StoreReader for DiskReader {
             0 => PendingRead::Known(false),
             _ => self.has_key(committed, &tenant.voids(), hash),
         }
+    }
+
+    fn look_up_many(
+        &self,
+        committed: &RwLockReadGuard<'_, CommittedState>,
+        asked: &AskedItems,
+    ) -> PendingRead<Scan<FoundItems>> {
+        let (commit, asked) = (ScannedCommit::of(&self.shared, committed), asked.clone());
+        self.read(true, move |_| commit.look_up(asked))
     }
 
     fn purge_progress(&self) -> PurgeProgress {

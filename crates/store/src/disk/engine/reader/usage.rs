@@ -1,4 +1,4 @@
-//! Starts usage scans, which count distinct ids as of the last commit.
+//! Starts the scans of the last commit that count distinct ids, or look up many of them.
 //!
 //! Invariant: a scan reads the runs and the memtables as they were at one commit. An error poisons
 //! the store, like any read error.
@@ -8,12 +8,13 @@ use std::sync::atomic::AtomicBool;
 
 use crate::disk::engine::shared::{Background, Shared, Version};
 use crate::disk::memtable::view::MemtableView;
+use crate::disk::scan::look_up::look_up;
 use crate::disk::scan::plan::{Plan, ScanSource, Sizes};
 use crate::disk::scan::worker::THREADS_MAX;
 use crate::usage::{Scan, UsageOf};
 use crate::util::threads::PROCESSORS;
 use crate::{CommittedState, StoreError};
-use headcount_model::ErasedTenants;
+use headcount_model::{AskedItems, ErasedTenants, FoundItems};
 
 /// The most sightings that a scan reads without queuing: about a millisecond.
 const SHORT_SIGHTINGS_MAX: u64 = 1 << 16;
@@ -38,6 +39,25 @@ impl ScannedCommit {
             reopenings: committed.reopenings,
             version,
         }
+    }
+
+    /// Looks up items. That is a long scan if it reads events from the disk.
+    pub(crate) fn look_up(self, mut asked: AskedItems) -> Result<Scan<FoundItems>, StoreError> {
+        asked.retain(|tenant, _| !self.erased.hides(tenant));
+        let is_long = (asked.values().flat_map(|ids| ids.values())).any(Option::is_some)
+            && !self.version.runs.is_empty()
+            && self.shared.background == Background::Threads;
+        let run = move |is_cancelled: &AtomicBool| {
+            let found = look_up(&asked, &self.memtables, &self.version.runs, is_cancelled);
+            found.inspect_err(|error| self.shared.fail(error.clone()))
+        };
+        Ok(if is_long {
+            // The size is not estimated, so the scan waits for its turn and is never refused.
+            let (sightings, run) = (0, Box::new(run));
+            Scan::Long { sightings, run }
+        } else {
+            Scan::Done(run(&AtomicBool::new(false))?.unwrap_or_default())
+        })
     }
 
     /// Plans a scan, and runs it if it is short.

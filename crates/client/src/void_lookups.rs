@@ -1,0 +1,101 @@
+//! The look-ups with which `headcount void` learns what it would take back.
+//!
+//! Invariant: an answer is exact, and has an entry for each id in the order of the request. No id
+//! is in a URL.
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::public::endpoint;
+use crate::usage::USAGE_TIMEOUT;
+use crate::{ClientError, PublicClient, ReadingLookup};
+
+const NEEDS_UPGRADE: &str = "the release of the service can't look ids up for a void yet, so \
+    upgrade it; or the URL is not that of a coordinator, or a proxy hides the path";
+
+/// An item that is about to be voided.
+#[derive(Debug, Clone, Serialize)]
+pub struct ItemToVoid<'a> {
+    /// The tenant.
+    pub tenant: &'a str,
+    /// The id.
+    pub id: &'a str,
+    /// The Unix seconds of the events that the caller knows of; `None` to ignore the id's events.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub times: Option<Vec<i64>>,
+}
+
+/// What the service has of an [`ItemToVoid`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct ItemLookup {
+    /// Whether the id counts.
+    pub counted: bool,
+    /// Whether the id is voided.
+    pub voided: bool,
+    /// Whether the tenant is erased.
+    pub erased: bool,
+    /// The start, in Unix seconds, of a quarter-hour that has an event of the id, but none of the
+    /// asked times.
+    pub other_event: Option<i64>,
+}
+
+#[derive(Deserialize)]
+struct Found<T> {
+    #[serde(alias = "readings")]
+    items: Vec<T>,
+    exact: bool,
+}
+
+impl PublicClient {
+    /// Looks up 1 to 10,000 items, by a strong read.
+    ///
+    /// # Errors
+    /// [`ClientError`]; also if the release of the service lacks the look-up.
+    pub async fn look_up_items_to_void(
+        &self,
+        items: &[ItemToVoid<'_>],
+    ) -> Result<Vec<ItemLookup>, ClientError> {
+        self.look_up("voids/look-up", &items, items.len()).await
+    }
+
+    /// Looks up 1 to 256 ids of a tenant's readings, by a strong read.
+    ///
+    /// # Errors
+    /// [`ClientError`]; also if the release of the service lacks the look-up.
+    pub async fn look_up_readings_to_void(
+        &self,
+        tenant: &str,
+        ids: &[&str],
+    ) -> Result<Vec<ReadingLookup>, ClientError> {
+        let body = json!({"tenant": tenant, "ids": ids});
+        self.look_up("readings/voids/look-up", &body, ids.len())
+            .await
+    }
+
+    async fn look_up<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &impl Serialize,
+        ids: usize,
+    ) -> Result<Vec<T>, ClientError> {
+        let post = self.http.post(endpoint(&self.base, path)?);
+        let post = post.query(&[("consistency", "strong")]).json(body);
+        let mut found = self.ask::<Found<T>>(post.timeout(USAGE_TIMEOUT)).await;
+        if let Err(ClientError::Refused {
+            status: 404 | 405,
+            detail,
+            ..
+        }) = &mut found
+        {
+            NEEDS_UPGRADE.clone_into(detail);
+        }
+        match found? {
+            Found { items, exact: true } if items.len() == ids => Ok(items),
+            _ => Err(ClientError::Unexpected(
+                "it is not exact, or lacks some of the ids".to_owned(),
+            )),
+        }
+    }
+}
