@@ -73,20 +73,13 @@ pub struct KeysFileArgs {
 /// Where a command finds API keys.
 #[derive(Debug, Args)]
 pub struct KeysPlaceArgs {
-    /// The data directory of the service.
-    #[command(flatten)]
-    pub dir: DataDirArgs,
+    /// Data directory of the service. Defaults to ./headcount-data, if a service has used that.
+    #[arg(long, env, value_name = "DIRECTORY", default_value = "",
+          value_parser = optional(values::directory))]
+    pub data_dir: Maybe<PathBuf>,
     /// The keys file, if outside the data directory.
     #[command(flatten)]
     pub keys: KeysFileArgs,
-}
-
-impl KeysPlaceArgs {
-    /// The keys file to use.
-    #[must_use]
-    pub fn file(&self) -> KeyFile {
-        self.keys.file_of(&self.dir)
-    }
 }
 
 impl KeysFileArgs {

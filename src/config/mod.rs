@@ -222,11 +222,14 @@ pub struct CommonArgs {
     pub log_format: LogFormat,
 }
 
+/// The data directory of a node without the setting `data-dir`.
+pub(crate) const DEFAULT_DATA_DIR: &str = "./headcount-data";
+
 /// Where the data of a service are.
 #[derive(Debug, Args)]
 pub struct DataDirArgs {
     /// Directory where the node stores its data.
-    #[arg(long, env, value_name = "DIRECTORY", default_value = "./headcount-data",
+    #[arg(long, env, value_name = "DIRECTORY", default_value = DEFAULT_DATA_DIR,
           value_parser = values::directory)]
     pub data_dir: PathBuf,
 }

@@ -53,7 +53,8 @@ pub struct Sources {
 
 impl Sources {
     /// The sources for the command line `args`, which begins with the program, and the environment
-    /// `variables`. Reads the settings file that they name, if the command runs a node.
+    /// `variables`. Reads the settings file that they name, if the command runs a node or
+    /// must find a node's API keys.
     pub fn new(
         args: impl IntoIterator<Item = OsString>,
         variables: impl IntoIterator<Item = (OsString, OsString)>,
@@ -68,7 +69,8 @@ impl Sources {
             path: String::new(),
             file: Ok(BTreeMap::new()),
         };
-        if sources.runs_node()
+        let is_of_keys = sources.args.get(1).is_some_and(|command| command == "key");
+        if (sources.runs_node() || is_of_keys)
             && let Some((source, path)) = sources.find("config")
         {
             let from = sources.name("config", source);

@@ -10,6 +10,7 @@ use futures_util::{FutureExt, stream};
 use super::broker_watch::BrokerWatch;
 use super::cluster::{amqp_options, announcement, conflict, connect};
 use super::lifecycle::{Lifecycle, end};
+use super::open_start::opened_cluster;
 use super::reload::keys::open_keys;
 use super::reload::scheme_watch::Changes;
 use super::system::{barrier_epochs, new_epoch, new_life};
@@ -19,7 +20,7 @@ use headcount_cluster::partitions::{ClusterPart, Parts, follow_changes, partitio
 use headcount_cluster::{Connect, CoordinatorNode, CoordinatorSettings};
 use headcount_coordinator::{Coordinator, PartitionedCoordinator};
 use headcount_http::{self as http, App, Backups};
-use headcount_keys::KeyFile;
+use headcount_keys::{KeyFile, Keys};
 use headcount_log_amqp::{AmqpOptions, Announcement, Role};
 use headcount_model::Epoch;
 use headcount_rpc_client::SpendClient;
@@ -72,8 +73,8 @@ pub(crate) async fn coordinator_with(
     let coordinator = partitioned(nodes.iter().map(|node| node.coordinator.clone()).collect())?;
     let conflicts = Vec::from_iter(nodes.iter_mut().filter_map(|node| node.conflicts.take()));
 
-    let app = app(&config, &coordinator, &nodes[0], &amqp, metrics)?;
-    let app = app.with_keys(keys).with_certificate(certificate);
+    let app = app(&config, &coordinator, &nodes[0], &amqp, metrics, &keys)?;
+    let app = app.with_certificate(certificate);
     tracing::info!(%address, %epoch, "coordinator ready");
     listening(Listening::Coordinator { address });
     let changes = stream::unfold(changes, async |mut changes| {
@@ -84,6 +85,7 @@ pub(crate) async fn coordinator_with(
         tokio::select! {
             reason = coordinator.fatal() => reason.into(),
             met = conflict(conflicts) => met,
+            refusal = opened_cluster(&keys, &coordinator) => refusal,
             never = coordinator.keep_completing_erasures() => match never {},
             never = follow_changes(&nodes, &parts, changes, &amqp) => match never {},
         }
@@ -108,16 +110,20 @@ fn app(
     first: &CoordinatorNode,
     amqp: &AmqpOptions,
     metrics: Box<dyn Fn() -> String + Send + Sync>,
+    keys: &Keys,
 ) -> Result<App, NodeError> {
     let (secret, health) = (amqp.secret.clone(), amqp.health.clone());
     let forwarder = SpendClient::new(secret.clone(), config.cluster.tls_ca_file.as_deref())?;
+    let backups = Backups::of_cluster(coordinator.clone(), secret.clone());
+    let watched = keys.clone();
     Ok(App::new(coordinator.clone(), config.api.http(), metrics)
         .with_dated_items(config.api.date_items)
         .with_reading_ids(config.api.reading_ids == crate::config::ReadingIds::Text)
         .with_caveat(amqp.queue_type.caveat())
         .with_refusal(move || health.error())
         .with_spend_lock(first.spend_lock(), Arc::new(forwarder), secret.clone())
-        .with_backups(Backups::of_cluster(coordinator.clone(), secret.clone()))
+        .with_backups(backups.with_needs_keys(move || watched.are_needed()))
+        .with_keys(keys.clone())
         .with_loss_acceptance(secret))
 }
 

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use thiserror::Error;
 
 use super::data_dir::consistency::{check_dir, is_identified};
+use super::data_dir::key_markers;
 use super::data_dir::last_backup::LastBackupFile;
 use super::data_dir::origins::{new_history, origin_at, service_of};
 use super::data_dir::owner::Owner;
@@ -130,7 +131,8 @@ pub fn repartition(
         progress,
     )
     .and_then(|found| {
-        copy_keys(&from.dir.data_dir, &unfinished).map_err(making(&to.join(KEYS_FILE)))?;
+        key_markers::carry_over(&from.dir.data_dir, &unfinished)
+            .map_err(making(&to.join(KEYS_FILE)))?;
         LastBackupFile::carry_over(&from.dir.data_dir, &unfinished);
         owner
             .take(&unfinished)
@@ -289,14 +291,6 @@ fn copy_items(
         refuse_if(read.keys() != expected, &source.path, INCOMPLETE)?;
     }
     Ok(copied)
-}
-
-/// Copies the API keys, if there are any: without them, a service on loopback would be open.
-fn copy_keys(from: &Path, to: &Path) -> io::Result<()> {
-    match fs::copy(from.join(KEYS_FILE), to.join(KEYS_FILE)) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        copied => copied.and_then(|_| File::open(to.join(KEYS_FILE))?.sync_all()),
-    }
 }
 
 /// Durably renames the finished directory.

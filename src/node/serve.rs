@@ -3,6 +3,7 @@
 //! Invariant: shutdown follows the flow of the data: stop accepting connections, answer the
 //! requests in flight, admit no more posts, end the log, close the store.
 
+use std::path::Path;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -12,17 +13,21 @@ use tokio::time::Instant;
 use super::backup::{plan_of, serve_backups};
 use super::coordinator::partitioned;
 use super::data_dir::consistency::as_setting;
+use super::data_dir::key_markers::note_start;
 use super::data_dir::stores::{RunningCounter, refuse_file};
 use super::lifecycle::{Lifecycle, end};
 use super::local_partition::{LocalPartition, partitioning, start_all};
+use super::open_start::refuse_open;
 use super::reload::keys::open_keys;
 use super::{CLOSE_TIMEOUT, Listening, NodeError};
 use crate::config::{AllServeArgs, Reload, ServeArgs};
 use headcount_coordinator::Coordinator;
 use headcount_http::{self as http, App, BackupStores};
-use headcount_model::Origin;
+use headcount_keys::Keys;
+use headcount_model::{KEYS_FILE, Origin};
+use headcount_net::SocketAddress;
 use headcount_rpc::messages::BackupPlan;
-use headcount_runtime::supervisor::Task;
+use headcount_runtime::supervisor::{Supervisor, Task};
 
 /// Timeout of the startup read.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -57,10 +62,10 @@ pub(crate) async fn serve_with(
         certificate,
         server,
     } = Lifecycle::open(&config.common, config.api.access(), stores, reload).await?;
-    let file = config.api.keys.file_of(&config.store.dir);
-    let keys = open_keys(&config.api, Some(file), &address, &supervisor)?;
+    let keys = keys_of(&config, &address, &supervisor)?;
     let start = || start_all(&config, partitioning, &supervisor);
     let parts = server.while_opening(&config.store.dir.data_dir, start)?;
+    note_keys(&config, &keys);
     let lender = parts.first().map(|(part, _)| part.reader.clone());
     let (coordinators, counters, stores, origins) = apart(parts);
     let started = Instant::now();
@@ -88,7 +93,7 @@ pub(crate) async fn serve_with(
     let app = App::new(coordinator.clone(), config.api.http(), metrics)
         .with_dated_items(config.api.date_items)
         .with_reading_ids(config.api.reading_ids == crate::config::ReadingIds::Text)
-        .with_backups(backups)
+        .with_backups(backups.with_needs_keys(needs_keys(&config.store.dir.data_dir, &keys)))
         .with_certificate(certificate)
         .with_keys(keys);
     tracing::info!(%address, data_dir = %config.store.dir.data_dir.display(), "service ready");
@@ -109,6 +114,37 @@ pub(crate) async fn serve_with(
     let ended = ended.map_err(|_| NodeError::CloseTimedOut)?;
     ended.into_iter().collect::<Result<(), _>>()?;
     end(&supervisor, failure)
+}
+
+/// Reads the API keys, and refuses to start without any if the service had some.
+fn keys_of(
+    config: &ServeArgs,
+    address: &SocketAddress,
+    supervisor: &Supervisor,
+) -> Result<Keys, NodeError> {
+    let file = config.api.keys.file_of(&config.store.dir);
+    let keys = open_keys(&config.api, Some(file), address, supervisor)?;
+    refuse_open(&keys, &config.store.dir.data_dir)?;
+    Ok(keys)
+}
+
+/// Whether a backup must record keys. The first key counts even before the service has read it.
+fn needs_keys(data_dir: &Path, keys: &Keys) -> impl Fn() -> bool + Send + Sync + use<> {
+    let (keys, file) = (keys.clone(), data_dir.join(KEYS_FILE));
+    move || keys.are_needed() || file.exists()
+}
+
+/// Records where the keys are. A failure only warns, because the service must start on a full disk.
+fn note_keys(config: &ServeArgs, keys: &Keys) {
+    let (dir, file) = (
+        &config.store.dir,
+        config.api.keys.file_of(&config.store.dir),
+    );
+    if keys.are_needed()
+        && let Err(error) = note_start(&dir.data_dir, file.path())
+    {
+        tracing::warn!(%error, "the data directory does not record where the API keys are");
+    }
 }
 
 /// Refuses a file as the data directory. Released exit statuses must not change: the error is an

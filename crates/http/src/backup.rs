@@ -121,6 +121,7 @@ pub struct Backups {
     guard: Guard,
     bodies: Bodies,
     last: Option<Box<dyn LastBackup>>,
+    needs_keys: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
 impl Backups {
@@ -153,6 +154,7 @@ impl Backups {
             guard: Guard::new(secret),
             bodies: Bodies::new(BODIES),
             last: None,
+            needs_keys: Box::new(|| false),
         }
     }
 
@@ -163,6 +165,18 @@ impl Backups {
             last: Some(Box::new(last)),
             ..self
         }
+    }
+
+    /// Sets the callback that says whether the service has API keys, which backups record.
+    #[must_use]
+    pub fn with_needs_keys(self, needs_keys: impl Fn() -> bool + Send + Sync + 'static) -> Self {
+        let needs_keys = Box::new(needs_keys);
+        Self { needs_keys, ..self }
+    }
+
+    /// Whether the service has API keys, as far as this node knows.
+    pub(crate) fn needs_keys(&self) -> bool {
+        (self.needs_keys)()
     }
 
     /// When the last complete backup that was reported to this node began.
@@ -217,11 +231,13 @@ async fn get_secret_file(State(backups): State<Arc<Backups>>) -> Result<Response
 }
 
 async fn plan(State(backups): State<Arc<Backups>>) -> Result<Response, Problem> {
+    let needs_keys = backups.needs_keys();
     let parts = match &backups.source {
         Source::Cluster(coordinator) => coordinator.parts(),
         Source::Stores { stores, .. } => {
-            let plan = stores.plan.read().as_ref().map(|plan| message(&plan()));
+            let plan = stores.plan.read().as_ref().map(|plan| plan());
             return plan
+                .map(|plan| message(&BackupPlan { needs_keys, ..plan }))
                 .ok_or_else(|| Problem::not_ready("This node has no store yet.".to_owned()));
         }
     };
@@ -241,6 +257,7 @@ async fn plan(State(backups): State<Arc<Backups>>) -> Result<Response, Problem> 
         now_ms: now_ms(),
         partitions: parts.len() as u16,
         stores,
+        needs_keys,
         ..BackupPlan::default()
     }))
 }

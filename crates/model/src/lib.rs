@@ -62,5 +62,8 @@ pub use replication::token::*;
 /// The file with the API keys of a service, in its data directory.
 pub const KEYS_FILE: &str = "KEYS";
 
+/// An empty file in a copy of a data directory: the service had API keys, which the copy lacks.
+pub const KEYS_MISSING_FILE: &str = "KEYS.missing";
+
 /// The file with the backup secret, used by a node that has no cluster secret.
 pub const SECRET_FILE: &str = "BACKUP-SECRET";

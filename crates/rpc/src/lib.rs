@@ -345,6 +345,9 @@ pub struct Status {
     /// epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_backup_ms: Option<u64>,
+    /// Whether the counter's data came from a service that had API keys.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_keys: bool,
     /// The counter's version; empty if its release does not report one.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub version: String,

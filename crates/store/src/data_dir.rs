@@ -13,7 +13,7 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 
 use headcount_model::plural::counted;
-use headcount_model::{KEYS_FILE, Partitioning, SECRET_FILE};
+use headcount_model::{KEYS_FILE, KEYS_MISSING_FILE, Partitioning, SECRET_FILE};
 
 use crate::StoreError;
 use crate::fs::dir_lock::{DirLock, LOCK, SharedHold};
@@ -376,8 +376,15 @@ fn foreign(path: &Path, detail: impl Into<String>) -> StoreError {
 /// file of a store is hidden.
 fn refuse_foreign_files(path: &Path, names: &[String]) -> Result<(), StoreError> {
     let temporary = format!("{IDENTITY}{TEMPORARY}");
-    // The first API key, or a secret for backups, may be there before the store.
-    let harmless = [LOCK, KEYS_FILE, SECRET_FILE, LOST_AND_FOUND, &temporary];
+    // API keys, their marker, or a secret for backups may be there before the store.
+    let harmless = [
+        LOCK,
+        KEYS_FILE,
+        KEYS_MISSING_FILE,
+        SECRET_FILE,
+        LOST_AND_FOUND,
+        &temporary,
+    ];
     let is_foreign = |name: &&String| !name.starts_with('.') && !harmless.contains(&name.as_str());
     match names.iter().find(is_foreign) {
         Some(name) => Err(foreign(

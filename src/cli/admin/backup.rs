@@ -14,7 +14,7 @@ use crate::cli::output::print::{print, print_error, print_json, write_output};
 use crate::cli::output::progress::Progress;
 use crate::cli::{BackupArgs, RestoreArgs};
 pub(crate) use crate::node::date;
-use crate::node::{self, BackupSummary, Cause, Copied, CopyError};
+use crate::node::{self, BackupSummary, Cause, Copied, CopyError, TornBackup};
 use headcount_calendar::UtcTime;
 use headcount_client::ClientError;
 use headcount_model::Horizon;
@@ -190,7 +190,12 @@ async fn into_directory(
 pub fn restore(args: &RestoreArgs) -> Result<bool, CopyError> {
     let from = (args.from != STREAM).then(|| Path::new(&args.from));
     let counter = args.name.as_ref().map(|name| (name, &args.division));
-    let copied = node::restore_for(from, &args.store, counter)?;
+    let torn = if args.accept_torn {
+        TornBackup::Accept
+    } else {
+        TornBackup::Refuse
+    };
+    let copied = node::restore_for(from, &args.store, counter, torn)?;
     if args.json {
         return Ok(print_as_json(&copied));
     }
@@ -243,10 +248,17 @@ fn next_step(args: &RestoreArgs, copied: &Copied) -> String {
             start_of(path, count as u16)
         ),
     };
-    format!(
-        "A backup has no API keys: if the service had a file KEYS, put it into {dir}. Then start \
-         {start}."
-    )
+    if copied.needs_keys {
+        format!(
+            "The service had API keys, which no backup contains: put its file KEYS into {dir}, or \
+             set keys-file. Then start {start}."
+        )
+    } else {
+        format!(
+            "The backup records no API keys; backups of release 0.10 and earlier never do. If the \
+             service had a file KEYS, put it into {dir}. Then start {start}."
+        )
+    }
 }
 
 /// The command that starts a service with several partitions.

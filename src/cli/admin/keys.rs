@@ -7,13 +7,14 @@ use std::time::{Duration, SystemTime};
 use clap::{Args, Subcommand, ValueEnum};
 use headcount_units::{moment, time, whole};
 use serde::Serialize;
+use thiserror::Error;
 
 use super::backup::date;
 use crate::cli::output::print::{print, print_error, print_json};
 use crate::cli::output::table::table;
 use crate::config::KeysPlaceArgs;
-use crate::node;
-use headcount_keys::{AccessKey, KeyFileError, KeyLimits, NewKey, Scope};
+use crate::node::{KeysPlaceError, keys_file};
+use headcount_keys::{AccessKey, KeyFileError, KeyLimits, NewKey, Scope, WrongKey};
 use headcount_model::TenantName;
 
 /// The longest time that a key may be valid, if it expires.
@@ -204,12 +205,29 @@ struct Listed<'k> {
     limits: KeyLimits,
 }
 
+/// Why a command for keys failed. No key has changed then.
+#[derive(Debug, Error)]
+pub enum KeyError {
+    /// No service would read the file.
+    #[error(transparent)]
+    Place(#[from] KeysPlaceError),
+    /// The file can't be read or changed.
+    #[error(transparent)]
+    File(#[from] KeyFileError),
+}
+
+impl From<WrongKey> for KeyError {
+    fn from(error: WrongKey) -> Self {
+        Self::File(error.into())
+    }
+}
+
 /// Runs a command for keys at `now_ms`, in milliseconds since the Unix epoch. Returns whether its
 /// result was written.
 ///
 /// # Errors
-/// [`KeyFileError`]; no key has changed then.
-pub fn key(command: &KeyCommand, now_ms: u64) -> Result<bool, KeyFileError> {
+/// [`KeyError`].
+pub fn key(command: &KeyCommand, now_ms: u64) -> Result<bool, KeyError> {
     match command {
         KeyCommand::Add(args) => add(args, now_ms),
         KeyCommand::List(args) => list(args, now_ms),
@@ -217,7 +235,7 @@ pub fn key(command: &KeyCommand, now_ms: u64) -> Result<bool, KeyFileError> {
     }
 }
 
-fn add(args: &AddKeyArgs, now_ms: u64) -> Result<bool, KeyFileError> {
+fn add(args: &AddKeyArgs, now_ms: u64) -> Result<bool, KeyError> {
     let expiry = args.expires.map(Expiry::After).or(args.expiry);
     let expires = expiry.map(|expiry| match expiry {
         Expiry::After(time) => now_ms + time.as_millis() as u64,
@@ -235,7 +253,7 @@ fn add(args: &AddKeyArgs, now_ms: u64) -> Result<bool, KeyFileError> {
         },
     }
     .make()?;
-    let file = args.file.file();
+    let file = keys_file(&args.file)?;
     // A file whose keys were all revoked has locked the service already.
     let is_first = !file.path().exists();
     file.add(key)?;
@@ -247,19 +265,6 @@ fn add(args: &AddKeyArgs, now_ms: u64) -> Result<bool, KeyFileError> {
     }
     for warning in warnings(args) {
         print_error(&warning);
-    }
-    if args.scopes.contains(&ScopeArg::Delete) {
-        print_error(
-            "warning: a coordinator of a release without the scope delete cannot read this file \
-             any more, so it would miss revocations and not start again; upgrade all of them, or \
-             revoke this key",
-        );
-    }
-    if args.file.keys.keys_file.is_none() && !node::is_used(&args.file.dir.data_dir) {
-        print_error(
-            "no service has used this data directory yet: if yours runs already, it does not see \
-             this key; name its directory with --data-dir",
-        );
     }
     print_error(&format!(
         "key {} added to {}; it can't be shown again:",
@@ -273,8 +278,8 @@ fn add(args: &AddKeyArgs, now_ms: u64) -> Result<bool, KeyFileError> {
     Ok(is_shown)
 }
 
-fn list(args: &ListKeysArgs, now_ms: u64) -> Result<bool, KeyFileError> {
-    let keys = args.file.file().existing()?;
+fn list(args: &ListKeysArgs, now_ms: u64) -> Result<bool, KeyError> {
+    let keys = keys_file(&args.file)?.existing()?;
     if args.json {
         let listed = keys.iter().map(|key| Listed {
             name: &key.name,
@@ -324,15 +329,16 @@ fn row(key: &AccessKey, now_ms: u64) -> [String; 5] {
     [key.name.clone(), scopes.join(","), tenants, limits, expires]
 }
 
-fn revoke(args: &RevokeKeyArgs) -> Result<bool, KeyFileError> {
-    let file = args.file.file();
+fn revoke(args: &RevokeKeyArgs) -> Result<bool, KeyError> {
+    let file = keys_file(&args.file)?;
     let left = file.revoke(&args.name)?;
     let path = file.path().display();
     Ok(print(&match left {
         0 => format!(
             "key {} revoked. No key is left, so every request is refused. To open the service \
-             again, stop it and delete {path}.\n",
-            args.name
+             again, stop it{} and delete {path}.\n",
+            args.name,
+            (args.file.keys.keys_file.as_ref()).map_or("", |_| ", unset keys-file,")
         ),
         _ => format!("key {} revoked.\n", args.name),
     }))

@@ -182,6 +182,10 @@ pub struct RestoreArgs {
     /// The cluster of that counter, where it is not as in the backup.
     #[command(flatten)]
     pub division: DivisionArgs,
+    /// Restore a backup that was interrupted while a tenant was reopened. That tenant may get items
+    /// from before and from after its reopening.
+    #[arg(long)]
+    pub accept_torn: bool,
     /// Print the summary as a JSON object.
     #[arg(long)]
     pub json: bool,

@@ -57,7 +57,7 @@ fn salvage_backup(backup: &FoundBackup, to: &Path, memory_bytes: usize) -> Resul
     Ok(is_written
         && print(&format!(
             "The backup began at {}. As after a restore, repeat later voids, erasures, expiries \
-             and posts, and put the file KEYS back if the service had one.\n{next_step}",
+             and posts. The API keys, if any, are not in a backup.\n{next_step}",
             date(taken_at_ms)
         )))
 }

@@ -29,10 +29,11 @@ use headcount_model::{CounterName, Division, Origin, Partition, Partitioning};
 use headcount_rpc::messages::{BackupPlan, BackupRequest, PlannedStore};
 use headcount_rpc::{BackupObstacle, QueryError, SnapshotStream};
 use headcount_rpc_client::{BackupClient, BackupFailure, report_backup};
+use headcount_store::StoreError;
 use headcount_store::disk::{
     BackupCheck, BackupDir, BackupError, BackupLabel, BackupSummary, DiskOptions,
 };
-use headcount_store::{StoreError, origin};
+use headcount_store::origin::{self, OriginFile};
 
 const KEEPS_REOPENING: &str = "tenants were reopened during every attempt, so the partitions of \
                                the backup do not fit together; run the command again, and reopen \
@@ -139,7 +140,7 @@ where
 struct Source<'a> {
     url: &'a str,
     counter: Option<CounterName>,
-    origin: Option<Origin>,
+    origin: Option<OriginFile>,
 }
 
 /// The new backup of a partition.
@@ -192,8 +193,10 @@ impl<'a> Run<'a> {
         let divisions =
             divisions.filter_map(|text| headcount_log_amqp::kept_division(text.as_bytes()));
         let division = divisions.max_by_key(|division| division.counters.changes().len());
+        let needs_keys = all.clone().any(|plan| plan.needs_keys);
         // The counters of a new cluster may not have heard each other yet.
         plan.service = union(all.map(|plan| &plan.service));
+        plan.needs_keys = needs_keys;
         Ok(Self {
             url,
             secret,
@@ -212,11 +215,14 @@ impl<'a> Run<'a> {
         Ok(Source {
             url: store.url.as_deref().unwrap_or(self.url),
             counter: CounterName::new(&store.counter),
-            origin: Partitioning::new(self.plan.partitions).map(|partitioning| Origin {
-                service: self.plan.service.clone(),
-                partition: store.partition,
-                partitioning,
-                restored: Some(history),
+            origin: Partitioning::new(self.plan.partitions).map(|partitioning| OriginFile {
+                origin: Origin {
+                    service: self.plan.service.clone(),
+                    partition: store.partition,
+                    partitioning,
+                    restored: Some(history),
+                },
+                needs_keys: self.plan.needs_keys,
             }),
         })
     }

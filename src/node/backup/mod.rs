@@ -49,6 +49,8 @@ pub struct Copied {
     pub service: Service,
     /// The cluster's partition settings, if the restore was for a counter.
     pub division: Option<Division>,
+    /// Whether the restored service had API keys.
+    pub needs_keys: bool,
     /// What the operator should know.
     pub warnings: Vec<String>,
 }
@@ -197,6 +199,6 @@ pub(super) fn plan_of(stores: &[(String, Origin)], division: Option<&Division>) 
         service: union(stores.iter().map(|(_, origin)| &origin.service)),
         division: division.and_then(|division| String::from_utf8(division_to_keep(division)).ok()),
         stores: stores.iter().map(planned).collect(),
-        reopenings: None,
+        ..BackupPlan::default()
     }
 }

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use super::restore::TORN;
 use super::{CopyError, set};
 use crate::node::data_dir::consistency::{self, PartitionOf, Piece, check_place, place_of};
+use crate::node::data_dir::key_markers::mark_missing;
 use crate::node::data_dir::last_backup::LastBackupFile;
 use crate::node::data_dir::owner::Owner;
 use crate::node::data_dir::partition_dirs::{is_used, local_dirs, named_dirs, whole_of};
@@ -102,6 +103,10 @@ impl FoundBackup {
             backups.push(backup);
         }
         let (owner, options, mut taken_at_ms) = (Owner::of(to), options(memory_bytes), u64::MAX);
+        // The salvage refuses a used directory, which must stay as it is.
+        if backups.iter().any(|backup| backup.label().needs_keys) && !is_used(to) {
+            mark_missing(to).map_err(|error| system("the new data directory", &error))?;
+        }
         for (backup, target) in backups.iter().zip(&targets) {
             let (salvaged, label) = (backup.salvage(target, now_ms(), &options)?, backup.label());
             report(

@@ -12,6 +12,7 @@ use crate::config::{DivisionArgs, StoreArgs};
 use crate::node::data_dir::consistency::{
     self, PartitionOf, Piece, WHOLE, is_identified, place_of,
 };
+use crate::node::data_dir::key_markers::{has_keys, mark_missing};
 use crate::node::data_dir::last_backup::LastBackupFile;
 use crate::node::data_dir::origins::{as_history, last_written_ms, origin_at, union};
 use crate::node::data_dir::owner::Owner;
@@ -41,7 +42,9 @@ const INPUT_BYTES: usize = 256 * 1024;
 const UNIDENTIFIED: &str = "this is of an earlier release, and does not name its service: check \
                             yourself that it is of the right one";
 pub(super) const TORN: &str = "the last backup did not end, and a tenant was reopened while it \
-    ran. That one may have items from before and from after: reopen it, and load it again";
+    ran, so that tenant may have items from before and from after";
+const AFTER_TORN: &str = "Restore another copy, or add --accept-torn; then erase that tenant with \
+    --reopen, and load it again";
 const IS_USED: &str = "is a data directory already; name an empty one. Keep this one: it may have \
                        acknowledged items that the backup lacks";
 
@@ -64,20 +67,13 @@ struct Input<'a> {
     content: Content<'a>,
 }
 
-/// Makes a data directory from the backup in the directory or file `from`.
-///
-/// # Errors
-/// [`CopyError`].
-pub fn restore(from: &Path, to: &StoreArgs) -> Result<BackupSummary, CopyError> {
-    Ok(restore_for(Some(from), to, None)?.total())
-}
-
-/// Makes a data directory from the backup that `input` has.
-///
-/// # Errors
-/// [`CopyError`].
-pub fn restore_from(input: &mut impl Read, to: &StoreArgs) -> Result<BackupSummary, CopyError> {
-    Ok(restore_one(of_stream(input, "standard input".to_owned())?, to, None)?.total())
+/// What to do with a backup whose partitions are from before and from after a reopening.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TornBackup {
+    /// Restore nothing.
+    Refuse,
+    /// Restore the partitions as they are.
+    Accept,
 }
 
 /// Makes the data directory of a `counter`, or one with all partitions. Without `from`, the backup
@@ -89,13 +85,17 @@ pub fn restore_for(
     from: Option<&Path>,
     to: &StoreArgs,
     counter: ForCounter<'_>,
+    torn: TornBackup,
 ) -> Result<Copied, CopyError> {
     let Some(from) = from else {
         let input = of_stream(io::stdin().lock(), "standard input".to_owned())?;
-        return restore_one(input, to, counter);
+        return restore_all(Path::new("the backup"), vec![Ok(input)], to, counter);
     };
     // The directory of a service has a lock of its own.
     let _held = (!is_used(from)).then(|| set::hold(from)).transpose()?;
+    if torn == TornBackup::Refuse && set::is_torn(from) {
+        return Err(unusable(from.display(), format!("{TORN}. {AFTER_TORN}")));
+    }
     let inputs = if !from.is_dir() {
         let file = File::open(from).map_err(|error| unusable(from.display(), error))?;
         vec![Ok(of_stream(file, from.display().to_string())?)]
@@ -113,14 +113,6 @@ pub fn restore_for(
         )]
     };
     restore_all(from, inputs, to, counter)
-}
-
-fn restore_one(
-    input: Input<'_>,
-    to: &StoreArgs,
-    counter: ForCounter<'_>,
-) -> Result<Copied, CopyError> {
-    restore_all(Path::new("the backup"), vec![Ok(input)], to, counter)
 }
 
 /// Restores from one input per partition. Errors in partitions that the node does not hold are
@@ -146,6 +138,7 @@ fn restore_all(
         };
         let input = input?;
         let origin = origin_of(&input.label, &path, &mut copied.warnings)?;
+        copied.needs_keys |= input.label.needs_keys;
         stores.push((input, owner, pieces.len()));
         pieces.push(Piece {
             path,
@@ -158,12 +151,12 @@ fn restore_all(
     copied
         .warnings
         .extend(consistency::different_backups(&pieces));
-    if set::is_torn(from) {
-        copied.warnings.push(TORN.to_owned());
-    }
     copied.service = union(stores.iter().map(|(.., at)| &pieces[*at].origin.service));
     let (owner, mut made) = (Owner::of(data_dir), Made::default());
     made.watch(data_dir);
+    if copied.needs_keys {
+        mark_missing(data_dir).map_err(|error| unusable(data_dir.display(), error))?;
+    }
     if let Some(division) = &copied.division {
         stored_scheme::write(data_dir, division)?;
     }
@@ -474,6 +467,7 @@ fn of_stopped(sources: Vec<Source>) -> Vec<Result<Input<'static>, CopyError>> {
             counter: LOCAL_COUNTER.to_owned(),
             keys,
             origin: Some(origin),
+            needs_keys: has_keys(&source.path),
         };
         Ok(Input {
             label,
@@ -528,10 +522,9 @@ fn of_stream<'a>(mut input: impl Read + 'a, name: String) -> Result<Input<'a>, C
     let label = check
         .push(&first)
         .and_then(|()| check.label().ok_or(BackupError::Truncated));
-    let label = BackupLabel {
-        origin,
-        ..label.map_err(|error| damaged(&name, error))?
-    };
+    let label = label
+        .map_err(|error| damaged(&name, error))?
+        .with_origin(origin);
     let path = PathBuf::from(&name);
     let mut next = move || {
         let chunk = read(&name)?;

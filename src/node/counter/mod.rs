@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use super::backup::serve_backups;
 use super::cluster::{amqp_options, connect};
+use super::data_dir::key_markers::signs_of_keys;
 use super::data_dir::origins::is_restored;
 use super::data_dir::partition_dirs::{part_dirs, partitioning_of};
 use super::data_dir::replica_dirs::own_replicas;
@@ -83,6 +84,8 @@ pub(crate) async fn counter_with(
 
     let secret = config.cluster.secret.cluster_secret_file.clone();
     let backups = serve_backups(replicas.backups.clone(), secret.clone(), data_dir, None)?;
+    let signs = signs_of_keys(data_dir);
+    let backups = backups.with_needs_keys(move || signs.iter().any(|sign| sign.exists()));
     let (served, supervised) = (replicas.served.clone(), supervisor.clone());
     let app = CounterApp::new(served, INTERNAL_BODIES, secret, metrics, supervised)
         .with_backups(backups)

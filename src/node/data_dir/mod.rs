@@ -3,6 +3,8 @@
 //! Invariant: a store is opened only in the place, and for the service, that it belongs to.
 
 pub(crate) mod consistency;
+pub(crate) mod key_markers;
+pub(crate) mod keys_place;
 pub(crate) mod last_backup;
 pub(crate) mod origins;
 pub(crate) mod owner;

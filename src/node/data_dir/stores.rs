@@ -12,6 +12,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::consistency::{PartitionOf, check_place, is_identified, place_of};
+use super::key_markers;
 use super::last_backup::LastBackupFile;
 use super::owner::Owner;
 use super::partition_dirs::{part_of, partitioning_of, refuse_missing};
@@ -252,6 +253,11 @@ pub fn salvage(config: &StoreArgs, to: &Path) -> Result<(Salvaged, Recount), Nod
     }
     let options = options(config.memory_mb);
     let new_owner = Owner::of(to);
+    // The salvage refuses a used directory, whose keys must stay as they are.
+    if partitioning_of(to).is_none() {
+        let carried = key_markers::carry_over(from, to);
+        carried.map_err(|error| system("the API keys of the new data directory", &error))?;
+    }
     let salvaged = salvage_store(&dir, to, &options)?;
     let origin = origin::of_dir(from).ok().and_then(|(_, origin)| origin);
     let recount = finish_salvage(to, origin, options)?;

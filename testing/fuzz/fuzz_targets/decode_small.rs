@@ -69,8 +69,8 @@ fn backup(bytes: &[u8], summed: &[u8]) {
         if let Some(again) = backup_index_again(bytes) {
             assert_eq!(again, bytes, "two forms of one index");
         }
-        if let Some((origin, _)) = headcount_store::origin::split(bytes) {
-            assert!(origin.partition.0 < origin.partitioning.count());
+        if let Some((file, _)) = headcount_store::origin::split(bytes) {
+            assert!(file.origin.partition.0 < file.origin.partitioning.count());
         }
         let mut check = BackupCheck::default();
         let _ = check.push(bytes).and_then(|()| check.finish());

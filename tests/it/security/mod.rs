@@ -4,6 +4,7 @@
 
 pub(crate) mod hostile;
 pub(crate) mod keys;
-pub(crate) mod strangers;
+pub(crate) mod staying_locked;
+mod strangers;
 pub(crate) mod taking_back;
 pub(crate) mod tls;

@@ -113,7 +113,7 @@ async fn a_backup_succeeds_under_a_stream_of_erasures() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_that_is_killed_before_its_partitions_fit_is_restored_with_a_warning() {
+async fn a_backup_that_is_killed_before_its_partitions_fit_is_restored_only_on_request() {
     let dir = TempDir::new().expect("made");
     let (dir, torn) = (dir.path(), dir.path().join("all/.torn"));
     let (node, mut backup) = paused_backup(dir).await;
@@ -123,8 +123,12 @@ async fn a_backup_that_is_killed_before_its_partitions_fit_is_restored_with_a_wa
     backup.resume();
     wait::until_blocking("a repeat", || torn.exists().then_some(()).ok_or(()));
     backup.kill();
-    let warning = "a tenant was reopened while it ran";
-    assert_output(dir, "restore --from all --data-dir torn", 0, warning);
+    let (restore, refusal) = (
+        "restore --from all --data-dir torn",
+        "was reopened while it ran",
+    );
+    assert_output(dir, restore, 1, refusal);
+    assert_output(dir, &format!("{restore} --accept-torn"), 0, "Restored");
     assert_output(dir, &format!("backup --to all --url {}", node.url()), 0, "");
     assert_eq!(restored(dir, "Restored 300100 items").await, 100);
 }

@@ -288,6 +288,7 @@ impl<R: StoreReader> Replica for LocalCounter<R> {
             last_catch_up_ms_ago: caught_up_at.map(ms_since),
             certificate_expires_ms: None,
             last_backup_ms: None,
+            needs_keys: false,
             version: env!("CARGO_PKG_VERSION").to_owned(),
         };
         let answer = if running {

@@ -250,6 +250,7 @@ async fn get_status(
 ) -> Result<Response, Problem> {
     Ok(message(&Status {
         certificate_expires_ms: app.certificate.as_ref().and_then(Certificate::expires_ms),
+        needs_keys: app.backups.as_deref().is_some_and(Backups::needs_keys),
         last_backup_ms: app.backups.as_deref().and_then(Backups::last_ms),
         ..app.target_counter(&headers)?.status().await?
     }))

@@ -175,6 +175,9 @@ pub struct BackupPlan {
     /// For a standalone service, a number that changes with each reopening and each start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reopenings: Option<u64>,
+    /// Whether the service has API keys, as far as the node knows.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_keys: bool,
 }
 
 /// A store that can be backed up.

@@ -218,6 +218,7 @@ proptest! {
             horizon: headcount_model::Horizon::at_ms(22),
             certificate_expires_ms: Some(17),
             last_backup_ms: Some(18),
+            needs_keys: true,
             version: "0.1.0".into(),
             name: "c1".into(), complete: flag, tenants, items, epochs, last_applied: last, holes,
             lag_ms, redeliveries, snapshots, forks, disk_bytes, memory_bytes, runs, doubt,

@@ -12,15 +12,15 @@ use super::encoder::BackupEncoder;
 use super::index::{self, Index};
 use super::succession::Backup;
 use super::{BackupError, BackupFile, BackupLabel, BackupSummary};
+use crate::StoreError;
 use crate::disk::DiskOptions;
 use crate::disk::run::{Foot, Run};
 use crate::fs::dir_lock::{DirLock, LOCK};
 use crate::fs::open_dir::{Access, OpenDir};
 use crate::fs::vfs::{DiskFile, Files, SYNC_BYTES, TEMPORARY};
+use crate::origin::{self, OriginFile};
 use crate::state::checkpoint;
 use crate::state::epoch_file::EpochFile;
-use crate::{StoreError, origin};
-use headcount_model::Origin;
 
 /// Bytes that are compared at once.
 const COMPARED_BYTES: u64 = 256 * 1024;
@@ -30,7 +30,7 @@ pub struct BackupDir {
     _hold: DirLock,
     decoder: BackupDecoder,
     sink: FileSink,
-    origin: Option<Origin>,
+    origin: Option<OriginFile>,
 }
 
 impl BackupDir {
@@ -66,7 +66,7 @@ impl BackupDir {
 
     /// Sets the origin of the backup that is received.
     #[must_use]
-    pub fn with_origin(self, origin: Option<Origin>) -> Self {
+    pub fn with_origin(self, origin: Option<OriginFile>) -> Self {
         Self { origin, ..self }
     }
 
@@ -85,13 +85,13 @@ impl BackupDir {
         let mut origin = origin::read(&dir)?;
         // A crash or an earlier release may have replaced the index but not the origin, and a
         // backup with different items needs a different epoch.
-        if let Some(restored) = origin.as_mut().and_then(|origin| origin.restored.as_mut()) {
+        if let Some(restored) = origin
+            .as_mut()
+            .and_then(|file| file.origin.restored.as_mut())
+        {
             restored.epoch.0 ^= u128::from(index.taken_at_ms) << 64;
         }
-        Ok(Some(BackupLabel {
-            origin,
-            ..index.label()
-        }))
+        Ok(Some(index.label().with_origin(origin)))
     }
 
     /// Whether erasures explain that the backup in `newer` has fewer keys than the backup in

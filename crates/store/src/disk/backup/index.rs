@@ -110,6 +110,7 @@ impl Index {
             counter: self.identity.counter.clone(),
             keys: keys.fold(0, u64::saturating_add),
             origin: None,
+            needs_keys: false,
         }
     }
 

@@ -36,8 +36,9 @@
 //! | length of the store's `MANIFEST`, and its content | 4, … |
 //! | CRC-32 (IEEE) of all of the above | 4 |
 //!
-//! A backup's [origin](crate::origin) names its service and partition. It is the file `ORIGIN` of a
-//! backup directory, and the bytes before the stream in a single-file backup.
+//! A backup's [origin](crate::origin) names its service and partition, and says whether the service
+//! has API keys. It is the file `ORIGIN` of a backup directory, and the bytes before the stream in
+//! a single-file backup.
 
 mod archive;
 mod check;
@@ -123,6 +124,20 @@ pub struct BackupLabel {
     pub keys: u64,
     /// The origin of a store that is restored from it. Backups of earlier releases have none.
     pub origin: Option<headcount_model::Origin>,
+    /// Whether the service had API keys. Backups of releases up to 0.10 do not record that.
+    pub needs_keys: bool,
+}
+
+impl BackupLabel {
+    /// Adds what the backup's origin records, if the backup has one.
+    #[must_use]
+    pub fn with_origin(self, file: Option<crate::origin::OriginFile>) -> Self {
+        Self {
+            needs_keys: file.as_ref().is_some_and(|file| file.needs_keys),
+            origin: file.map(|file| file.origin),
+            ..self
+        }
+    }
 }
 
 /// What a whole backup contains.

@@ -75,9 +75,13 @@ impl StoredBackup {
     /// The metadata, without the origin if that is damaged.
     #[must_use]
     pub fn label(&self) -> BackupLabel {
-        BackupLabel {
-            origin: origin::read(&*self.files).ok().flatten(),
-            ..self.index.label()
+        match origin::read(&*self.files) {
+            Ok(file) => self.index.label().with_origin(file),
+            // The damage must not open a service that had keys.
+            Err(_) => BackupLabel {
+                needs_keys: true,
+                ..self.index.label()
+            },
         }
     }
 

@@ -53,7 +53,7 @@ impl DiskReader {
     /// # Errors
     /// The file can't be written.
     pub fn keep_origin(&self, origin: &headcount_model::Origin) -> Result<(), StoreError> {
-        let write = || crate::origin::write(&*self.shared.files, origin);
+        let write = || crate::origin::write(&*self.shared.files, &origin.into());
         self.shared.or_in_last_reserve(write)
     }
 
