@@ -34,6 +34,8 @@ def with_zeros(entry: Entry, correction: Entry) -> dict[str, str]:
 
 
 def main(path: str, name: str, alias: str) -> None:
+    if alias.encode() >= name.encode():
+        sys.exit("the alias must sort before the name, or the name would keep counting: begin it with !")
     # The export is read twice, so that only this user's readings are in memory.
     renamed: dict[tuple[str, str], list[Entry]] = {}
     for entry in read(path):

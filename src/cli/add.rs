@@ -17,7 +17,7 @@ use super::{KeyArgs, UrlArgs};
 use headcount_calendar::{Numbers, TimeError, event_quarter, parse_instant};
 use headcount_client::{ClientError, PublicClient};
 use headcount_model::plural::{counted, counted_as};
-use headcount_model::{Decimal, NameError, TenantName, check_item_id};
+use headcount_model::{Decimal, NameError, TenantName, check_item_id, check_meter_name};
 
 /// Maximum number of ids in a request. With the longest names it fits the default limit of a body.
 pub(super) const REQUEST_ITEMS_MAX: usize = 1_000;
@@ -76,6 +76,12 @@ pub enum AddError {
     /// The tenant or an id is not valid.
     #[error("the {0} {1:?} {2}; nothing was added")]
     Invalid(&'static str, String, NameError),
+    /// An id is spelled like an amount.
+    #[error(
+        "{0:?} would count as an id, not as an amount; nothing was added. Send amounts with \
+         `headcount load --readings` or `headcount spend`. If it is an id, put -- before the tenant"
+    )]
+    Amount(String),
     /// The URL or the key is not valid.
     #[error(transparent)]
     Client(#[from] ClientError),
@@ -122,18 +128,13 @@ struct Added {
     new: Option<u64>,
 }
 
-/// Warns about an argument that is spelled like an amount of `headcount spend`. The argument is not
-/// refused, because an id may have that form.
-fn amount_warning(ids: &[String]) -> Option<String> {
-    let amount = ids.iter().find(|id| {
-        id.split_once('=')
-            .is_some_and(|(meter, amount)| !meter.is_empty() && Decimal::sum(amount).is_ok())
-    })?;
-    Some(format!(
-        "{amount:?} is an id here, not an amount, so this counts {}. Send amounts with `headcount \
-         load --readings` or `headcount spend`; `headcount void` takes an id back for good",
-        counted(ids.len(), "id")
-    ))
+/// Finds an argument that is spelled like an amount of `headcount spend`.
+fn find_amount(ids: &[String]) -> Option<&String> {
+    ids.iter().find(|id| {
+        id.split_once('=').is_some_and(|(meter, amount)| {
+            check_meter_name(meter).is_ok() && Decimal::sum(amount).is_ok()
+        })
+    })
 }
 
 /// Posts ids of one tenant. Returns whether the result was written.
@@ -151,9 +152,10 @@ pub async fn add(args: &AddArgs) -> Result<bool, AddError> {
         check_item_id(id).map_err(|why| AddError::Invalid("id", id.clone(), why))?;
     }
     let client = PublicClient::new(&args.node.url)?.with_key(&args.key.key)?;
-    if let Some(warning) = amount_warning(&args.ids) {
-        let prefix = if args.json { "" } else { "warning: " };
-        warn(&format!("{prefix}{warning}"), args.json);
+    // Clap drops the `--` after which scripts pass arbitrary ids.
+    let are_literal = std::env::args_os().any(|arg| arg == "--");
+    if let Some(amount) = find_amount(&args.ids).filter(|_| !are_literal) {
+        return Err(AddError::Amount(amount.clone()));
     }
     let item = |id| match args.time {
         Some(seconds) => json!({"id": id, "tenant": tenant, "time": seconds}),

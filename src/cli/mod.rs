@@ -22,11 +22,12 @@ mod readings;
 mod spend;
 mod taking_back;
 mod usage;
+mod void_check;
 
 pub use add::{AddArgs, AddError, add};
 pub(crate) use admin::backup::backup_retrying;
 pub use admin::backup::{backup, restore};
-pub use admin::keys::{KeyCommand, key};
+pub use admin::keys::{KeyCommand, KeyError, key};
 pub use admin::operator::{
     OperatorError, accept_loss, remake_queue, remove_counter, seal_cluster, skip_poison,
 };

@@ -27,6 +27,22 @@ def voids(page: Page) -> None:
     submit(page, "Count an id", "x/1", "x/1 is voided, and never counts.")
 
 
+def voids_only_what_it_finds(page: Page, url: str) -> None:
+    """No dialog is expected, and Playwright dismisses one: the answer would then lack its reason."""
+    values = [{"tokens": 900}, {"tokens": 1, "gpu": 2}, {"gpu": 3}]
+    readings = [{"id": f"<i>r{number}", "tenant": TENANT, "values": each} for number, each in enumerate(values)]
+    assert page.request.post(f"{url}/readings", data=readings).ok
+    submit(page, "Id to void", "<i>r0", "Nothing was voided: <i>r0 is a reading")
+    submit(page, "Id to void", "x/l", "Nothing was voided: x/l is unknown")
+    submit(page, "Id to void", "x/1", "x/1 was voided already.")
+    submit(page, "Is an id counted?", "x/l", "x/l is not counted.")
+    expect(page.get_by_text("It has 2 ids and 3 readings.")).to_be_visible()
+    many = [{"id": number, "tenant": TENANT, "values": {"tokens": 1}} for number in range(10_500)]
+    assert page.request.post(f"{url}/readings", data=many).ok
+    submit(page, "Type its name to confirm", "other", "Nothing was erased.")
+    expect(page.get_by_text("It has 2 ids and at least 10,502 readings.")).to_be_visible()
+
+
 def erases_and_reopens(page: Page, tenant: str = TENANT) -> None:
     submit(page, "Type its name to confirm", "other", "Nothing was erased.")
     submit(page, "Type its name to confirm", tenant, "The erasure is done.")
@@ -51,7 +67,6 @@ def run_proxied(browser: Browser, url: str, tenant: str) -> None:
     page.get_by_text(UNFOLD).click()
     voids(page)
     submit(page, "Is an id counted?", "x//1", "x//1 is counted.")
-    page.once("dialog", lambda dialog: dialog.accept())
     submit(page, "Id to void", "x" * 513, "Nothing was voided: the id")
     erases_and_reopens(page, tenant)
     assert messages == [], messages
@@ -69,6 +84,7 @@ def run_taking_back(browser: Browser, url: str) -> None:
     assert not any("taking-back" in address for address in loaded), "it is not part of the first load"
     page.get_by_text(UNFOLD).click()
     voids(page)
+    voids_only_what_it_finds(page, url)
     check_accessible(page, "the forms that take back")
     assert page.evaluate("document.documentElement.scrollWidth") <= 360
     erases_and_reopens(page)

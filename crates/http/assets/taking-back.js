@@ -1,9 +1,21 @@
 // Voids an id, erases a tenant, and reopens its name. Nothing is voided or erased without a confirmation.
+// Invariant: an id is voided only after an exact look-up has found it among the items.
 
-import { Failure, h, request, setText } from "./dom.js";
+import { Failure, count, h, request, setText } from "./dom.js";
 
 /** How long the page waits for a reopening, which purges first, in milliseconds. */
 const REOPEN_MS = 3_600_000;
+const ID_CHARS_MAX = 512;
+/** Readings are counted as in `reading_count.rs`: by listing this many entries, and beyond that by this many meters. */
+const [LISTED_ENTRIES_MAX, COUNTED_METERS_MAX] = [10_000, 16];
+/** No reading is dated further ahead of the clock. */
+const AHEAD_MAX_MS = 48 * 3_600_000;
+
+const UNCHECKED = "The command headcount void --unchecked voids an id without looking it up.";
+
+/** @typedef {{counted: boolean, voided: boolean}} Item */
+/** @typedef {{meters: object, expired?: object, voided: boolean}} Reading */
+/** @typedef {{readings: {id: string | null, values: object}[], next_cursor?: string, exact: boolean, expired_before?: string}} Page */
 
 /** @type {(id: string) => HTMLInputElement} */
 const field = (id) => h("input", { id, required: true, autocomplete: "off", spellcheck: "false" });
@@ -14,6 +26,12 @@ const asking = (input, label, action) => [
   h("div", { class: "row" }, input, h("button", { class: "danger" }, action)),
 ];
 
+/** @type {(number: number, noun: string) => string} */
+const counted = (number, noun) => `${count(number)} ${noun}${number === 1 ? "" : "s"}`;
+
+/** @type {(path: string, body: unknown) => Promise<unknown>} */
+const post = (path, body) => request(path, { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) });
+
 /** @param {unknown} error */
 function reason(error) {
   if (!(error instanceof Failure)) throw error;
@@ -21,27 +39,75 @@ function reason(error) {
   return [error.message, error.detail].filter(Boolean).join(". ");
 }
 
+/** @type {(tenant: string, id: string) => Promise<string>} Why an id that is no item is not voided. */
+async function refusalOf(tenant, id) {
+  const answer = await post("readings/voids/look-up?consistency=strong", { tenant, ids: [id] });
+  const [{ meters, expired, voided }] = /** @type {{readings: Reading[]}} */ (answer).readings;
+  if (voided) return `Nothing was voided: ${id} is a reading that is voided already.`;
+  if (!expired && !Object.keys(meters).length) return `Nothing was voided: ${id} is unknown. Check the id. ${UNCHECKED}`;
+  return `Nothing was voided: ${id} is a reading, and this form voids items. The command headcount void --readings voids readings.`;
+}
+
 /** @type {(tenant: string, input: HTMLInputElement) => Promise<string>} */
 async function voidId(tenant, { value: id }) {
   if (id === "." || id === "..") return "An id can't be . or .. alone.";
-  if (!confirm(`Void the id ${id} of ${tenant} for ever?`)) return "Nothing was voided.";
-  const [headers, body] = [{ "Content-Type": "application/json" }, JSON.stringify({ id, tenant })];
-  const answer = await request("voids?partial=true", { method: "POST", headers, body });
+  if ([...id].length > ID_CHARS_MAX) return `Nothing was voided: the id has more than ${ID_CHARS_MAX} characters.`;
+  const [item] = /** @type {{items: Item[]}} */ (await post("voids/look-up?consistency=strong", [{ tenant, id }])).items;
+  if (item.voided) return `${id} was voided already.`;
+  if (!item.counted) return refusalOf(tenant, id);
+  if (!confirm(`Void the id ${id} of ${tenant} for ever? It leaves the count and every period.`)) return "Nothing was voided.";
+  const answer = await post("voids?partial=true", { id, tenant });
   const [refusal] = /** @type {{errors?: {detail: string}[]}} */ (answer).errors ?? [];
   return refusal ? `Nothing was voided: the ${refusal.detail}.` : `${id} is voided.`;
+}
+
+/** @type {(tenant: string) => Promise<string>} The number of readings that count, or a lower bound. */
+async function readingsOf(tenant) {
+  const query = new URLSearchParams({ tenant, limit: `${LISTED_ENTRIES_MAX}` });
+  /** @type {Page[]} */
+  const pages = [];
+  const entries = () => pages.flatMap((page) => page.readings);
+  for (let hasMore = true; hasMore && entries().length < LISTED_ENTRIES_MAX;) {
+    const page = /** @type {Page} */ (await request(`tenant/readings?${query}`));
+    pages.push(page);
+    hasMore = page.next_cursor != null;
+    query.set("cursor", page.next_cursor ?? "");
+  }
+  const listed = new Set(entries().map((entry) => entry.id ?? entry)).size;
+  if (!query.get("cursor") && pages.every((page) => page.exact)) return counted(listed, "reading");
+  const [from, to] = [pages[0].expired_before ?? "1980-01-01T00:00:00Z", new Date(Date.now() + AHEAD_MAX_MS).toISOString()];
+  const meters = [...new Set(entries().flatMap((entry) => Object.keys(entry.values)))].slice(0, COUNTED_METERS_MAX);
+  const totals = await Promise.all(meters.map(async (meter) => {
+    const answer = await request(`tenant/meter?${new URLSearchParams({ tenant, meter, from, to, measure: "count" })}`);
+    return Number(/** @type {{total: string}} */ (answer).total);
+  }));
+  return `at least ${counted(Math.max(listed, ...totals), "reading")}`;
+}
+
+/** @type {(tenant: string) => Promise<string>} What an erasure would remove. Erasing needs no answer to this. */
+async function holdingsOf(tenant) {
+  const [items, readings] = await Promise.all([request(`counts?${new URLSearchParams({ tenant })}`), readingsOf(tenant)]);
+  const { counts, exact } = /** @type {{counts: {count: number}[], exact: boolean}} */ (items);
+  return `It has ${exact ? "" : "about "}${counted(counts[0].count, "id")} and ${readings}.`;
 }
 
 /**
  * Fills `element` with the forms. Returns a function that is told whether the tenant is erased.
  * @param {HTMLElement} element
  * @param {string} tenant
+ * @param {boolean} mayRead
  * @param {() => Promise<void>} changed Reads the tenant's numbers again.
  */
-export async function takingBack(element, tenant, changed) {
+export async function takingBack(element, tenant, mayRead, changed) {
   // Not in a path, where a proxy could change it.
   const named = `tenant=${encodeURIComponent(tenant)}`;
   const state = /** @type {{erased: boolean, can_reopen: boolean}} */ (await request(`tenant?${named}&dry_run=true`, { method: "DELETE" }));
   const status = h("p", { role: "status", class: "name", tabindex: "-1" });
+  const holdings = h("p", {});
+  const showHoldings = async () => {
+    const unknown = "Its ids and readings could not be counted.";
+    setText(holdings, mayRead ? await holdingsOf(tenant).catch(() => unknown) : unknown);
+  };
   let isBusy = false;
 
   /** @type {(title: string, text: string, work: () => Promise<string>, controls: HTMLElement[]) => HTMLElement} */
@@ -54,7 +120,7 @@ export async function takingBack(element, tenant, changed) {
       setText(status, await work().catch(reason));
       isBusy = false;
       if (made.hidden) status.focus();
-      await changed();
+      await Promise.all([changed(), showHoldings()]);
     };
     const made = h("form", { class: "box", onsubmit }, h("h2", {}, title), h("p", { class: "quiet" }, text), controls);
     return made;
@@ -76,10 +142,10 @@ export async function takingBack(element, tenant, changed) {
   };
   const never = "A cluster can never use the name again.";
   const voiding = form("Void an id", "The id leaves the count and every period for ever, even if it is posted again later.",
-    () => voidId(tenant, id), asking(id, "Id to void", "Void"));
+    async () => (mayRead ? voidId(tenant, id) : `Nothing was voided: this key may not read. ${UNCHECKED}`), asking(id, "Id to void", "Void"));
   const erasing = form("Erase the tenant",
     `All its ids and readings are lost, and new ones are refused. ${state.can_reopen ? "You can then reopen the name, empty." : never}`,
-    erase, asking(name, "Type its name to confirm", "Erase"));
+    erase, [holdings, ...asking(name, "Type its name to confirm", "Erase")]);
   const reopening = form("Start over",
     state.can_reopen ? "Reopening gives the name back, without ids and voids. It may take minutes, and goes on if you leave." : never,
     reopen, state.can_reopen ? [h("button", {}, "Reopen")] : []);
@@ -88,6 +154,7 @@ export async function takingBack(element, tenant, changed) {
     reopening.hidden = !isErased;
   };
   show(state.erased);
+  await showHoldings();
   element.replaceChildren(h("div", { class: "boxes" }, voiding, erasing, reopening), status);
   return show;
 }

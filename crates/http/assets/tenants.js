@@ -171,12 +171,12 @@ function idForm(label, action, work) {
 }
 
 /** The forms that void and erase. They are loaded when they are unfolded. */
-function takeBack(tenant, changed) {
+function takeBack(tenant, session, changed) {
   const forms = h("div", {});
   const part = {};
   const ontoggle = async () => {
     try {
-      part.show ??= await (await import("./taking-back.js")).takingBack(forms, tenant, changed);
+      part.show ??= await (await import("./taking-back.js")).takingBack(forms, tenant, may(session, "read"), changed);
     } catch (failure) {
       refill(forms, trouble(failure.message, failure.status ? failure.detail : "Reload the page."));
     }
@@ -251,7 +251,7 @@ export function tenant(tenant, parameters, session) {
     return answer.new ? `${id} is new, and counted.` : `${id} was counted before.`;
   };
   const used = may(session, "read") ? usage(tenant, parameters, session) : null;
-  const back = may(session, "delete") ? takeBack(tenant, () => refresh().then(used?.reload)) : null;
+  const back = may(session, "delete") ? takeBack(tenant, session, () => refresh().then(used?.reload)) : null;
   const erased = h("div", { role: "status" });
   const open = h("div", {}, used?.element,
     h("div", { class: "boxes" },

@@ -11,7 +11,7 @@ use serde::Serialize;
 use thiserror::Error;
 
 use crate::quote::{listed, shown};
-use crate::{ROW_BYTES_MAX, ReadingOptions, Survey, TimeFault, Warning};
+use crate::{ROW_BYTES_MAX, ReadingOptions, Shown, Survey, TimeFault, Warning};
 
 /// One output of the reader. Lines count from 1; in Parquet and xlsx they are rows.
 #[derive(Debug)]
@@ -22,6 +22,8 @@ pub enum Event<'a> {
     Checking,
     /// The detected format. Sent before the first row, and again if a nested array is found later.
     Detected(&'a Detected),
+    /// With [`crate::Options::for_void`]: what the next row shows in cells that no flag selects.
+    Shown(&'a Shown),
     /// A valid item.
     Item {
         /// Where its row begins.

@@ -31,6 +31,7 @@ mod reader;
 mod row_id;
 mod rows;
 mod seekable;
+mod shown;
 mod source;
 mod survey;
 mod table;
@@ -51,6 +52,7 @@ pub use options::{
 };
 pub use reader::{read, read_part, read_part_among, survey};
 pub use row_id::{NUMBERED_ROWS_MAX, RowIds};
+pub use shown::{Shown, ShownTime};
 pub use survey::Survey;
 pub use time::{TimeFault, TimeFormat, TimeOptions};
 pub use warning::Warning;

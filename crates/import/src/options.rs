@@ -111,6 +111,9 @@ pub struct Options {
     pub skip_invalid: bool,
     /// If set, the rows are readings.
     pub readings: Option<ReadingOptions>,
+    /// Whether the rows are to be voided. They then come with what they [show](crate::Shown), and
+    /// the names in Headcount's own CSV exports are unescaped.
+    pub for_void: bool,
 }
 
 /// The value of `--value-column` or `--dimension-column`.

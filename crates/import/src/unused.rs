@@ -36,7 +36,12 @@ impl Rows<'_> {
         let Some(name) = found.or_else(|| in_path().map(str::to_owned)) else {
             return Ok(());
         };
-        self.searches_left = 0;
+        self.found_times(line, &name)
+    }
+
+    /// Notes that the column `name` has times, and warns of it.
+    pub(crate) fn found_times(&mut self, line: u64, name: &str) -> Result<(), ReadError> {
+        (self.searches_left, self.unused_times) = (0, Some(name.to_owned()));
         self.warn(line, Warning::UnusedTimes, name.as_bytes())
     }
 }

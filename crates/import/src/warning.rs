@@ -101,7 +101,7 @@ const NO_FIELD: &str = "is in no row, so no reading has it; if the name is wrong
 const UNUSED_VALUES: &str = "has amounts, which are not read: the rows are taken for items or \
     events. To take them for readings, add --readings, or --value-column to load a table";
 const ESCAPED: &str = "is read with its apostrophe, which a CSV export may have added to keep \
-    spreadsheets from computing the cell; it then differs from the original. To load or void an \
+    spreadsheets from computing the cell; it then differs from the original. To load an \
     export, write it with --format ndjson";
 const SUM_OF_ROWS: &str = "in the last row is the sum of the rows above, and counts like any \
     other amount. If the row is their total, remove it from the file, and void it if it was \
@@ -266,6 +266,23 @@ impl Warning {
             .bytes()
             .all(|byte| byte == b'0')
             .then_some(Self::Decimal)
+    }
+
+    /// Whether the only risk is that ids are not the intended ones, and so unknown to the service.
+    #[must_use]
+    pub fn concerns_only_ids(self) -> bool {
+        matches!(
+            self,
+            Self::Decimal
+                | Self::Grouped
+                | Self::Formula
+                | Self::Padded
+                | Self::Garbled
+                | Self::Marked
+                | Self::Float
+                | Self::CloudEvent
+                | Self::GuessedHeader
+        )
     }
 
     /// The message, which begins with the example.

@@ -3,7 +3,6 @@
 //! Invariant: a hint never changes standard output or the exit status.
 
 pub(crate) mod client_args;
-pub(crate) mod doubts;
 pub(crate) mod known_names;
 pub(crate) mod meter_hint;
 pub(crate) mod retry;

@@ -246,6 +246,11 @@ impl Amounts {
         u64::from(self.has_differing || self.has_revised) * self.met_again
     }
 
+    /// Whether the load corrects its own rows, and has too many to count those.
+    pub(super) fn has_unknown_rivals(&self) -> bool {
+        self.is_full && self.has_revised
+    }
+
     pub(super) fn has_left_out(&self) -> bool {
         self.meters.values().any(|meter| meter.of_nulls.is_some())
     }

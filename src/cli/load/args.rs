@@ -130,6 +130,10 @@ pub struct LoadArgs {
     #[arg(long, value_name = "COLUMN", help_heading = READINGS, requires = "value_columns",
           conflicts_with = "revision")]
     pub revision_column: Option<String>,
+    /// Exit with 0 even if readings differ from stored ones with the same id and revision, or if
+    /// corrections lose against a greater revision.
+    #[arg(long, help_heading = READINGS)]
+    pub allow_conflicts: bool,
     /// Derive each id from the row's content, for files without ids. Identical rows within one file
     /// or folder all count, but overlapping exports count once. Uses up to 100 bytes of memory per
     /// row, for at most 20 million rows.
@@ -262,6 +266,7 @@ impl LoadArgs {
             tenant: self.tenant.as_ref().map(|name| name.as_str().to_owned()),
             nulls: self.nulls.clone(),
             skip_invalid: self.skip_invalid,
+            for_void: target.is_void(),
             time: self
                 .time_column
                 .clone()

@@ -3,13 +3,14 @@
 //! Invariant: the body has exactly one line per item, so that an item's index in the body is its
 //! index in a response.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use headcount_import::{NamedColumn, Reading};
-use headcount_model::Horizon;
+use headcount_model::{Decimal, Horizon};
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 use crate::cli::client::target::Target;
 
@@ -24,6 +25,20 @@ pub(super) struct SourceBatch {
     pub lines: Vec<u64>,
     /// NDJSON: one line per item, each with a line end.
     pub body: Bytes,
+}
+
+/// Whether a reading is meant to replace what is stored. An original is not, and neither is the
+/// sweep of a reservation (revision 1, zeros, no dimensions), which must lose to a settlement.
+pub(super) fn is_correction(
+    revision: u64,
+    mut amounts: impl Iterator<Item = Decimal>,
+    has_dimensions: bool,
+) -> bool {
+    match revision {
+        0 => false,
+        1 => has_dimensions || amounts.any(|amount| amount != Decimal::default()),
+        _ => true,
+    }
 }
 
 /// Appends the line of a valid item to a body. Its time is in Unix seconds.
@@ -115,20 +130,26 @@ impl SourceBatch {
         }
     }
 
-    /// The batch's first `most` distinct tenants.
-    pub(super) fn tenants(&self, most: usize) -> BTreeSet<String> {
+    /// The readings that are [corrections](is_correction).
+    pub(super) fn corrections(&self) -> Self {
         #[derive(Deserialize)]
-        struct Named {
-            tenant: String,
+        struct Revised {
+            #[serde(default)]
+            revision: u64,
+            values: BTreeMap<String, Decimal>,
+            dimensions: Option<IgnoredAny>,
         }
-        let mut tenants = BTreeSet::new();
-        for item in self.items() {
-            tenants.extend(serde_json::from_slice(&item).map(|named: Named| named.tenant));
-            if tenants.len() >= most {
-                break;
-            }
-        }
-        tenants
+        let corrects = |item: &Bytes| {
+            serde_json::from_slice(item).is_ok_and(|row: Revised| {
+                is_correction(
+                    row.revision,
+                    row.values.into_values(),
+                    row.dimensions.is_some(),
+                )
+            })
+        };
+        let others = self.items().enumerate().filter(|(_, item)| !corrects(item));
+        self.without(&others.map(|(index, _)| index).collect())
     }
 
     /// The number of readings that are dated before `horizon`.

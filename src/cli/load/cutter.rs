@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use headcount_import::{Detected, Event, Problem, ReadError, Reading, RowIds, Warning};
+use headcount_import::{Detected, Event, Problem, ReadError, Reading, RowIds, Shown, Warning};
 use headcount_model::plural::agree;
 use indicatif::HumanCount;
 use tokio::sync::mpsc;
@@ -16,6 +16,7 @@ use super::Load;
 use super::batch::{SourceBatch, write_item, write_reading};
 use super::overlaps::Overlaps;
 use super::summary::TimeRange;
+use super::voids::{Check, shown_by_item, shown_by_reading};
 use crate::cli::client::target::Target;
 
 /// Size in bytes at which a batch is full, far below the service's limit on request bodies.
@@ -26,6 +27,10 @@ const AGE_MAX: Duration = Duration::from_secs(1);
 const LOOK_AHEAD_MAX: Duration = Duration::from_secs(2);
 /// Items of each argument that a dry run shows.
 const PREVIEW_ITEMS_MAX: u64 = 5;
+
+const ARE_READINGS: &str = "the rows look like readings, but this would void the items and events \
+    with the same ids; add --readings. If you do mean items, name their ids with --id-column. A \
+    void cannot be undone";
 
 /// Collects items into batches.
 pub(super) struct Cutter<'a> {
@@ -45,6 +50,9 @@ pub(super) struct Cutter<'a> {
     /// The count of rows also seen in other files, as of the start of the current argument.
     in_other_files: u64,
     overlaps: Overlaps,
+    /// In a void: the number of rows so far, and what the next row shows in unselected cells.
+    rows: u64,
+    shown: Shown,
     /// Whether a file needed `--tz`.
     is_zone_used: bool,
     /// The first file that did not need `--tz`, with a line and an example for the warning.
@@ -89,6 +97,8 @@ impl<'a> Cutter<'a> {
             row_ids: RowIds::default(),
             in_other_files: 0,
             overlaps: Overlaps::default(),
+            rows: 0,
+            shown: Shown::default(),
             is_zone_used: false,
             unused_zone: None,
         }
@@ -158,6 +168,7 @@ impl<'a> Cutter<'a> {
                 time,
             } => self.add(line, id, tenant, time)?,
             Event::Reading { line, reading } => self.add_reading(line, reading)?,
+            Event::Shown(shown) => self.shown.clone_from(shown),
             Event::Null => totals.left_out.add(1),
             Event::LeftOut { meter, value } => self.load.amounts.lock().leave_out(meter, value),
             Event::Invalid {
@@ -169,7 +180,7 @@ impl<'a> Cutter<'a> {
                 line,
                 kind,
                 example,
-            } => self.warn(line, kind, example),
+            } => self.warn(line, kind, example)?,
             Event::DimensionWarning {
                 line,
                 column,
@@ -229,11 +240,15 @@ impl<'a> Cutter<'a> {
         Ok(())
     }
 
-    fn warn(&mut self, line: u64, kind: Warning, example: &str) {
-        let file = Arc::clone(&self.file);
+    fn warn(&mut self, line: u64, kind: Warning, example: &str) -> Result<(), ReadError> {
+        let (file, load) = (Arc::clone(&self.file), self.load);
         match kind {
-            // A void has no time, and its own warning.
-            Warning::UnusedTimes | Warning::Undated if self.load.target.is_void() => {}
+            Warning::UnusedValues if load.target.is_void() && load.args.id_column.is_none() => {
+                return Err(ReadError::Line(line, ARE_READINGS.to_owned()));
+            }
+            Warning::UnusedValues | Warning::UnusedTimes if load.target.is_void() => {}
+            // The look-up proves that the ids are those of the load.
+            _ if load.check == Check::LookUp && kind.concerns_only_ids() => {}
             Warning::Empty if self.progress.is_part => {
                 self.argument
                     .empty_part
@@ -246,6 +261,19 @@ impl<'a> Cutter<'a> {
             }
             _ => self.load.report.warning(&file, line, kind, example),
         }
+        Ok(())
+    }
+
+    /// Notes a row of a void for its check.
+    fn note_for_check(
+        &mut self,
+        line: u64,
+        names: [&str; 2],
+        shown: Shown,
+    ) -> Result<(), ReadError> {
+        let place = (self.rows, &self.file, line);
+        self.rows += 1;
+        Ok(self.load.voiding.add(names, place, shown)?)
     }
 
     fn add(
@@ -263,6 +291,10 @@ impl<'a> Cutter<'a> {
         if target != self.target {
             self.send()?;
             self.target = target;
+        }
+        if self.load.check == Check::LookUp {
+            let shown = shown_by_item(time, &std::mem::take(&mut self.shown));
+            self.note_for_check(line, [tenant, id], shown)?;
         }
         let (start, posted) = (self.body.len(), time.filter(|_| target == Target::Events));
         write_item(&mut self.body, id, tenant, posted);
@@ -292,6 +324,10 @@ impl<'a> Cutter<'a> {
             {
                 self.overlaps.add(reading.tenant, ms, id);
             }
+        }
+        if load.check == Check::LookUp {
+            let shown = shown_by_reading(&reading, std::mem::take(&mut self.shown));
+            self.note_for_check(line, [reading.tenant, id], shown)?;
         }
         if load.target.is_void() {
             write_item(&mut self.body, id, reading.tenant, None);

@@ -1,7 +1,7 @@
 //! Finds misses: loaded readings that conflict with stored readings, are voided or are outranked.
 //!
 //! Invariant: misses are counted by the service, or else in a sample whose size is reported.
-//! Nothing here changes the exit status, and no suggested remedy is irreversible.
+//! Only conflicts and outranked corrections fail a load, and no suggested remedy is irreversible.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -19,15 +19,14 @@ use serde::{Serialize, Serializer};
 
 use super::LoadArgs;
 use super::amounts::values;
+use super::batch::is_correction;
+use crate::cli::void_check::OTHER_TIME_MS;
 
 /// How many rows to look up if the responses do not report misses.
 const SAMPLE_ROWS_MAX: usize = 1_000;
 const LOOKUPS_AT_ONCE: usize = 32;
 /// How long the look-ups may delay the end of a load.
 const SAMPLE_TIME_MAX: Duration = Duration::from_secs(15);
-
-/// The smallest time difference that counts. Retries differ by less, wrong time zones do not.
-const OTHER_TIME_MS: u64 = 15 * 60 * 1_000;
 
 /// The versions of one id in the files.
 struct Row {
@@ -61,8 +60,9 @@ impl Row {
         Some((self, found.ok()?))
     }
 
-    /// Adds the row to `misses` if the service's version differs.
-    fn compare(&self, found: &ReadingLookup, misses: &mut Misses) {
+    /// Adds the row to the misses of `compared` if the service's version differs.
+    fn compare(&self, found: &ReadingLookup, compared: &mut Compared) {
+        let misses = &mut compared.misses;
         let both = self.versions.counting();
         let both = both.filter_map(|(meter, own)| Some((meter, own, found.meters.get(meter)?)));
         let both = Vec::from_iter(both);
@@ -78,11 +78,24 @@ impl Row {
             || (both.iter()).any(|(_, own, stored)| stored.revision > own.parts().revision)
         {
             misses.outranked += 1;
+            compared.lost_corrections += u64::from(self.has_lost_correction(found));
         } else if stub.is_some()
             || !(both.iter()).all(|(meter, own, stored)| is_same(meter, own, stored))
         {
             misses.conflicting += 1;
         }
+    }
+
+    fn has_lost_correction(&self, found: &ReadingLookup) -> bool {
+        self.versions.counting().any(|(meter, own)| {
+            let (own, stored) = (own.parts(), found.meters.get(meter));
+            let stored = stored
+                .map(|stored| &stored.revision)
+                .or(found.expired.get(meter));
+            let amounts = own.values().map(|(_, amount)| amount);
+            stored.is_some_and(|stored| *stored > own.revision)
+                && is_correction(own.revision, amounts, own.dimensions().next().is_some())
+        })
     }
 }
 
@@ -156,7 +169,7 @@ impl Sample {
         let found = stream::iter(first).then(look_up).chain(others);
         let mut found = std::pin::pin!(found.take_until(tokio::time::sleep(SAMPLE_TIME_MAX)));
         while let Some(Some((row, found))) = found.next().await {
-            row.compare(&found, &mut compared.misses);
+            row.compare(&found, &mut compared);
             compared.compared += 1;
         }
         compared
@@ -172,6 +185,8 @@ pub(super) struct Compared {
     pub expired: Option<u64>,
     is_sample: bool,
     misses: Misses,
+    /// The outranked rows that are corrections.
+    lost_corrections: u64,
 }
 
 impl Serialize for Compared {
@@ -191,7 +206,8 @@ impl Serialize for Compared {
 
 impl Compared {
     /// Adds the `misses` that a response reported for `rows` rows.
-    pub(super) fn add(&mut self, rows: u64, misses: Misses) {
+    pub(super) fn add(&mut self, rows: u64, misses: Misses, lost_corrections: u64) {
+        self.lost_corrections += lost_corrections;
         self.compared += rows;
         self.misses.conflicting += misses.conflicting;
         self.misses.voided += misses.voided;
@@ -199,11 +215,24 @@ impl Compared {
     }
 
     /// Subtracts the misses that the load's own repeats and revisions may have caused, leaving a
-    /// lower bound.
-    pub(super) fn without(mut self, rivals: u64) -> Self {
+    /// lower bound. With `has_more`, the load has an unknown number of further revisions.
+    pub(super) fn without(mut self, rivals: u64, has_more: bool) -> Self {
+        self.lost_corrections = self.lost_corrections.saturating_sub(rivals) * u64::from(!has_more);
         self.misses.conflicting = self.misses.conflicting.saturating_sub(rivals);
         self.misses.outranked = self.misses.outranked.saturating_sub(rivals);
         self
+    }
+
+    /// Whether rows conflict with stored readings, or corrections are outranked.
+    pub(super) fn has_conflicts(self) -> bool {
+        self.misses.conflicting + self.lost_corrections > 0
+    }
+
+    /// Whether to report this sample in place of the responses for `accepted` rows.
+    pub(super) fn tells_more_than(self, responses: Self, accepted: u64) -> bool {
+        let weight = |compared: Self| (compared.has_conflicts(), compared.found());
+        weight(self) > weight(responses)
+            || responses.compared < accepted && !responses.has_conflicts()
     }
 
     pub(super) fn found(self) -> u64 {
@@ -253,37 +282,54 @@ impl Compared {
         }
     }
 
-    /// A warning for each kind of miss, with its remedy. `revision` is as for [`correct_it`].
+    fn rows(self, count: u64) -> String {
+        if self.is_sample {
+            format!(
+                "{count} of {}",
+                counted(HumanCount(self.compared), "sampled row")
+            )
+        } else {
+            counted(HumanCount(count), "row")
+        }
+    }
+
+    fn outranked(self, count: u64, revision: Option<u64>) -> String {
+        format!(
+            "in {}, a greater revision of the id counts instead. Only if the row is right, it \
+             needs {} above the one that headcount readings shows",
+            self.rows(count),
+            revision.map_or("a --revision-column", |_| "a --revision")
+        )
+    }
+
+    /// The error for conflicts and outranked corrections. `revision` is as for [`correct_it`].
+    pub(super) fn conflicts(self, revision: Option<u64>) -> Option<String> {
+        let conflicting = (self.misses.conflicting > 0).then(|| {
+            format!(
+                "in {}, the service had other amounts, times or dimensions under the same id and \
+                 revision, and only the earlier or lesser ones count. If the files are right, {}",
+                self.rows(self.misses.conflicting),
+                correct_it(revision)
+            )
+        });
+        let lost = self.lost_corrections;
+        let lost = (lost > 0).then(|| self.outranked(lost, revision));
+        let causes = Vec::from_iter(conflicting.into_iter().chain(lost)).join("; ");
+        (self.has_conflicts()).then(|| format!("{causes}. --allow-conflicts accepts such rows"))
+    }
+
+    /// A warning for each kind of miss that a repeated load has too, and that so fails none.
     pub(super) fn warnings(self, revision: Option<u64>) -> Vec<String> {
-        let rows = |count: u64| {
-            if self.is_sample {
-                format!(
-                    "{count} of {}",
-                    counted(HumanCount(self.compared), "sampled row")
-                )
-            } else {
-                counted(HumanCount(count), "row")
-            }
-        };
-        let conflicting = format!(
-            "the service had other amounts, times or dimensions under the same id and revision, \
-             and only the earlier or lesser ones count. If the files are right, {}",
-            correct_it(revision)
-        );
-        let voided = "the id is voided, and never counts again. If the row is right, it needs \
-                      another id";
-        let outranked = format!(
-            "a greater revision of the id counts instead. Only if the row is right, it needs {} \
-             above the one that headcount readings shows",
-            revision.map_or("a revision", |_| "a --revision")
-        );
-        let all = [
-            (self.misses.conflicting, conflicting.as_str()),
-            (self.misses.voided, voided),
-            (self.misses.outranked, &outranked),
-        ];
-        let found = all.into_iter().filter(|(count, _)| *count > 0);
-        (found.map(|(count, why)| format!("in {}, {why}", rows(count)))).collect()
+        let voided = (self.misses.voided > 0).then(|| {
+            format!(
+                "in {}, the id is voided, and never counts again. If the row is right, it needs \
+                 another id",
+                self.rows(self.misses.voided)
+            )
+        });
+        let originals = self.misses.outranked.saturating_sub(self.lost_corrections);
+        let originals = (originals > 0).then(|| self.outranked(originals, revision));
+        voided.into_iter().chain(originals).collect()
     }
 }
 

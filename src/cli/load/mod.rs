@@ -9,6 +9,7 @@ mod batch;
 mod cutter;
 mod expired;
 mod files;
+mod held;
 mod input;
 mod misses;
 mod overlaps;
@@ -24,8 +25,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use futures_util::future::join_all;
-use futures_util::{StreamExt, stream};
+use futures_util::{Stream, StreamExt, stream};
 use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot};
@@ -40,9 +40,11 @@ use self::poster::Poster;
 use self::report::Report;
 use self::source::{SourceError, read_files};
 use self::summary::{Summary, Totals};
-use super::client::doubts::Doubt;
+pub(super) use self::voids::Check;
+use self::voids::{Voiding, void_all};
 use super::client::target::Target;
 use super::output::print::{print, print_json};
+use super::void_check::CheckError;
 use crate::node::signals::StopSignals;
 use headcount_client::{ClientError, PublicClient};
 use headcount_import::{Options, ReadError};
@@ -56,8 +58,6 @@ const COMPARISON_CANCELLED: &str = "a signal cancelled the comparison of the ack
 const GRACE_MAX: Duration = Duration::from_secs(8);
 /// How long a stopped reader is awaited. One that opens a named pipe may never return.
 const READER_END_MAX: Duration = Duration::from_secs(1);
-/// How many tenants of the first batch a void checks, to warn if the void would have no effect.
-const DOUBTED_TENANTS_MAX: usize = 10;
 
 const CHANGED_ROWS: &str = "with --id-from-row, --revision corrects only rows whose cells \
     are unchanged, as after a wrong flag. A changed row has a new id and counts beside the old \
@@ -99,9 +99,27 @@ pub enum LoadError {
     /// reported.
     #[error("{0} {words} rejected", words = agree(*.0, "item was", "items were"))]
     Skipped(u64),
+    /// All readings were acknowledged, but some lose against stored ones, or replace them by
+    /// chance. The text has the remedy.
+    #[error("{0}")]
+    Conflicts(String),
+    /// A void was refused before anything was posted.
+    #[error(transparent)]
+    Void(CheckError),
+    /// The checked rows of a void can't be read again.
+    #[error("a temporary file can't be read: {0}; run the command again")]
+    Held(std::io::Error),
     /// The signal with this number arrived.
     #[error("stopped by signal {0}; running the command again with the same input is safe")]
     Signal(u8),
+}
+
+/// Whether all files were read and posted completely.
+fn is_complete(outcome: &Result<(), LoadError>) -> bool {
+    matches!(
+        outcome,
+        Ok(()) | Err(LoadError::Skipped(_) | LoadError::Conflicts(_))
+    )
 }
 
 impl LoadError {
@@ -121,6 +139,8 @@ struct Load {
     args: LoadArgs,
     options: Options,
     target: Target,
+    check: Check,
+    voiding: Voiding,
     totals: Totals,
     amounts: Mutex<Amounts>,
     sample: Mutex<Sample>,
@@ -136,7 +156,7 @@ struct Load {
 }
 
 impl Load {
-    fn new(args: &LoadArgs, target: Target) -> Result<Self, LoadError> {
+    fn new(args: &LoadArgs, target: Target, check: Check) -> Result<Self, LoadError> {
         let options = args.options(target);
         let readings = options.readings.as_ref();
         (readings.map_or(Ok(()), |readings| readings.check())).map_err(LoadError::Flags)?;
@@ -149,6 +169,8 @@ impl Load {
             revisions: Mutex::default(),
             options,
             target,
+            check,
+            voiding: Voiding::default(),
             totals: Totals::default(),
             report: Report::new(args),
             stop: AtomicBool::new(false),
@@ -180,14 +202,19 @@ pub async fn load(args: &LoadArgs) -> Result<(), LoadError> {
     } else {
         Target::adding(args.time_column.is_some())
     };
-    post_files(args, target).await
+    post_files(args, target, Check::Unchecked).await
 }
 
-/// Does the same as [`load`], for any kind of row.
-pub(super) async fn post_files(args: &LoadArgs, target: Target) -> Result<(), LoadError> {
+/// Does the same as [`load`], for any kind of row. Only voids have a `check`.
+pub(super) async fn post_files(
+    args: &LoadArgs,
+    target: Target,
+    check: Check,
+) -> Result<(), LoadError> {
     let client = || PublicClient::new(&args.node.url)?.with_key(&args.key.key);
-    let client = (!args.dry_run).then(client).transpose()?;
-    let load = Arc::new(Load::new(args, target)?);
+    let needs_service = !args.dry_run || check == Check::LookUp;
+    let client = needs_service.then(client).transpose()?;
+    let load = Arc::new(Load::new(args, target, check)?);
     let is_revised = args.revision.is_some() || args.revision_column.is_some();
     if target == Target::Readings && args.id_from_row && is_revised {
         load.report.caution(CHANGED_ROWS);
@@ -196,7 +223,7 @@ pub(super) async fn post_files(args: &LoadArgs, target: Target) -> Result<(), Lo
     let started = Instant::now();
     let (batches, reading) = start_reading(Arc::clone(&load))?;
     tokio::select! {
-        () = post_all(&load, client.clone(), batches) => {}
+        () = consume(&load, client.clone(), batches) => {}
         () = interrupted(&load, &mut signals) => {}
     }
     let read = match timeout(READER_END_MAX, reading).await {
@@ -212,7 +239,7 @@ pub(super) async fn post_files(args: &LoadArgs, target: Target) -> Result<(), Lo
         load.report.error(&also.to_string());
     }
     let outcome = failure.map_or(read, Err);
-    let outcome = match load.totals.refused.get() {
+    let mut outcome = match load.totals.refused.get() {
         0 => outcome,
         refused => outcome.and(Err(LoadError::Skipped(refused))),
     };
@@ -222,7 +249,7 @@ pub(super) async fn post_files(args: &LoadArgs, target: Target) -> Result<(), Lo
         if let Some(client) = &client {
             compare(&load, client, &outcome, &mut signals).await;
         }
-        warn_of_readings(&load, &outcome);
+        outcome = judge_readings(&load, outcome);
     }
     let summary = Summary::new(&load, elapsed, &outcome);
     // The items are loaded even if the summary can't be written.
@@ -243,10 +270,12 @@ async fn compare(
     signals: &mut StopSignals,
 ) {
     let (accepted, rivals) = (load.totals.accepted.get(), load.amounts.lock().rivals());
-    let mut compared = load.compared.lock().without(rivals);
-    let is_complete = matches!(outcome, Ok(()) | Err(LoadError::Skipped(_)));
-    if is_complete {
-        let needs_sample = accepted > load.totals.new.get() + compared.found();
+    let reported = *load.compared.lock();
+    let mut compared = reported.without(rivals, load.amounts.lock().has_unknown_rivals());
+    if is_complete(outcome) {
+        // The load's own rows may explain the conflicts. Only a sample can tell.
+        let is_unclear = reported.has_conflicts() && !compared.has_conflicts();
+        let needs_sample = is_unclear || accepted > load.totals.new.get() + compared.found();
         let sample = needs_sample.then(|| std::mem::take(&mut *load.sample.lock()));
         let sampled = async {
             load.expired.check(client, &load.totals).await;
@@ -256,7 +285,7 @@ async fn compare(
         tokio::select! {
             sampled = sampled => {
                 if let Some(sampled) = sampled
-                    && (compared.compared < accepted || sampled.found() > compared.found())
+                    && sampled.tells_more_than(compared, accepted)
                 {
                     compared = sampled;
                 }
@@ -268,13 +297,18 @@ async fn compare(
     *load.compared.lock() = compared;
 }
 
-fn warn_of_readings(load: &Load, outcome: &Result<(), LoadError>) {
+/// Prints the warnings about readings, and fails a load whose readings conflict with the service's.
+fn judge_readings(load: &Load, outcome: Result<(), LoadError>) -> Result<(), LoadError> {
     let is_posted = load.totals.accepted.get() > 0;
     let repeats = load.amounts.lock().warning(is_posted);
     let revisions = *load.revisions.lock();
     let revision = revisions.filter(|_| load.args.revision_column.is_none());
     let revision = revision.and_then(|[least, most]| (least == most).then_some(most));
-    let misses = load.compared.lock().warnings(revision);
+    let compared = *load.compared.lock();
+    let conflicts = compared
+        .conflicts(revision)
+        .filter(|_| !load.args.allow_conflicts);
+    let misses = compared.warnings(revision);
     // The error suggests other flags, but reloading the same ids needs a higher revision.
     let is_misread = matches!(outcome, Err(LoadError::Source(_) | LoadError::Skipped(_)));
     let posted = (is_misread && is_posted).then(|| {
@@ -284,6 +318,13 @@ fn warn_of_readings(load: &Load, outcome: &Result<(), LoadError>) {
     for warning in repeats.into_iter().chain(misses).chain(posted) {
         load.report.caution(&warning);
     }
+    match (outcome, conflicts) {
+        (Ok(()), Some(conflicts)) => Err(LoadError::Conflicts(conflicts)),
+        (outcome, conflicts) => {
+            conflicts.iter().for_each(|text| load.report.error(text));
+            outcome
+        }
+    }
 }
 
 /// Stops the reader at the first signal. Ends at the second, or [`GRACE_MAX`] after the first.
@@ -292,28 +333,21 @@ async fn interrupted(load: &Load, signals: &mut StopSignals) {
     let _ = timeout(GRACE_MAX, signals.recv()).await;
 }
 
-/// Posts until the reader ends or a batch fails. Requests in flight are awaited even then, so that
-/// the summary knows what counted.
-async fn post_all(load: &Load, client: Option<PublicClient>, mut batches: Batches) {
-    let batches = stream::poll_fn(|context| batches.poll_recv(context));
-    let Some(client) = client else {
-        return batches.for_each(async |_| {}).await;
-    };
-    let mut batches = std::pin::pin!(batches.peekable());
-    if load.target.is_void()
-        && let Some(first) = batches.as_mut().peek().await
-    {
-        let tenants = first.tenants(DOUBTED_TENANTS_MAX);
-        let doubts = tenants
-            .iter()
-            .map(|tenant| Doubt::of(&client, tenant, load.target));
-        for (doubt, tenant) in join_all(doubts).await.into_iter().zip(&tenants) {
-            // A file may well have tenants that were never loaded.
-            if let Some(doubt) = doubt.filter(|doubt| *doubt != Doubt::NoItems) {
-                load.report.caution(&doubt.warning(tenant));
-            }
-        }
+/// Takes the reader's batches. A dry run of a load has no client.
+async fn consume(load: &Load, client: Option<PublicClient>, mut batches: Batches) {
+    if load.target.is_void() {
+        return void_all(load, client, batches).await;
     }
+    let batches = stream::poll_fn(|context| batches.poll_recv(context));
+    match client {
+        Some(client) => post_all(load, client, batches).await,
+        None => batches.for_each(async |_| {}).await,
+    }
+}
+
+/// Posts until the batches end or one fails. Requests in flight are awaited even then, so that the
+/// summary knows what counted.
+async fn post_all(load: &Load, client: PublicClient, batches: impl Stream<Item = SourceBatch>) {
     let poster = Poster::new(client, load);
     let batches = batches.take_until(poster.failed());
     batches
@@ -329,8 +363,10 @@ fn start_reading(load: Arc<Load>) -> Result<(Batches, ReaderOutcome), LoadError>
     std::thread::Builder::new()
         .name("reader".to_owned())
         .spawn(move || {
+            let read = read_files(&load, &sender);
+            (load.voiding.is_read_whole).store(read.is_ok(), Ordering::Release);
             // Fails if the load has ended already.
-            let _ = ended.send(read_files(&load, &sender));
+            let _ = ended.send(read);
         })
         .map_err(LoadError::Thread)?;
     Ok((receiver, reading))

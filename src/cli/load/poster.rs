@@ -123,7 +123,11 @@ impl<'a> Poster<'a> {
         if let Ok(outcome) = &posted
             && let Some(misses) = outcome.misses
         {
-            self.load.compared.lock().add(outcome.accepted, misses);
+            let lost = self.outranked_corrections(part, misses.outranked).await;
+            self.load
+                .compared
+                .lock()
+                .add(outcome.accepted, misses, lost);
         }
         *in_doubt |= posted.as_ref().err().is_none_or(|failed| failed.may_count);
         let posted = posted.map_err(|failed| failed.error);
@@ -155,6 +159,22 @@ impl<'a> Poster<'a> {
             self.load.expired.add(part, indexes(refused), expired);
         }
         step
+    }
+
+    /// How many of the `outranked` readings of an acknowledged part are corrections. If the part
+    /// has other readings too, its corrections are posted again, which changes nothing.
+    async fn outranked_corrections(&self, part: &SourceBatch, outranked: u64) -> u64 {
+        if outranked == 0 {
+            return 0;
+        }
+        let corrections = part.corrections();
+        let at_most = outranked.min(corrections.lines.len() as u64);
+        if at_most == 0 || corrections.lines.len() == part.lines.len() {
+            return at_most;
+        }
+        let (posted, _) = self.send(&corrections).await;
+        let misses = posted.ok().and_then(|outcome| outcome.misses);
+        misses.map_or(at_most, |misses| misses.outranked.min(at_most))
     }
 
     /// Posts a part once. Also returns the number of expired readings, if the response has it.

@@ -120,7 +120,7 @@ impl Report {
     }
 
     /// Notes a warning. Returns whether it is the first of its kind.
-    pub(super) fn is_first(&self, kind: Warning) -> bool {
+    fn is_first(&self, kind: Warning) -> bool {
         self.is_first_in(kind, None)
     }
 

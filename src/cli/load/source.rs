@@ -15,8 +15,7 @@ use super::batch::SourceBatch;
 use super::cutter::Cutter;
 use super::files::{Argument, Named};
 use super::input::Polled;
-use super::{Load, survey, voids};
-use crate::cli::client::target::Target;
+use super::{Load, survey};
 
 /// The reason why a file can't be read to its end.
 #[derive(Debug, Error)]
@@ -46,11 +45,6 @@ pub(super) fn read_files(
     let arguments = Vec::from_iter(load.args.files.iter().map(|name| Argument::list(name)));
     if let Some(order) = Survey::of_order(&load.options) {
         refuse_by(order, files_of(&arguments), load)?;
-    }
-    if load.target == Target::Voids {
-        for named in files_of(&arguments) {
-            voids::check_file(named, load).map_err(|error| SourceError::new(&named.name, error))?;
-        }
     }
     let (cutter, mut failure) = (RefCell::new(Cutter::new(load, batches)), None);
     // Returns whether to go on.
@@ -125,9 +119,6 @@ fn read_file(named: &Named, load: &Load, cutter: &RefCell<Cutter<'_>>) -> Result
     };
     let (arguments, options) = (&load.args.files, &load.options);
     let read = read_part_among(input, part, arguments, options, &mut |event| {
-        if load.target == Target::Voids {
-            voids::check(&event, load)?;
-        }
         cutter.borrow_mut().take(event)
     });
     // The items before a fault are loaded too.

@@ -14,8 +14,9 @@ use serde::Serialize;
 
 use super::amounts::AmountsSummary;
 use super::misses::Compared;
-use super::{Load, LoadError};
+use super::{Load, LoadError, is_complete};
 use crate::cli::client::target::Target;
+use crate::cli::void_check::Effect;
 
 /// A number that the reader and the poster share.
 #[derive(Default)]
@@ -122,6 +123,9 @@ pub(super) struct Summary {
     /// How the acknowledged readings compare with the service's.
     #[serde(flatten)]
     compared: Option<Compared>,
+    /// What a checked void has taken back, or in a dry run would.
+    #[serde(flatten)]
+    effect: Option<Effect>,
 }
 
 impl Summary {
@@ -141,7 +145,7 @@ impl Summary {
             } else {
                 "item"
             },
-            to_the_end: matches!(outcome, Ok(()) | Err(LoadError::Skipped(_))),
+            to_the_end: is_complete(outcome),
             lines: totals.lines.get(),
             read,
             items,
@@ -157,6 +161,12 @@ impl Summary {
             latest: times.map(|[_, latest]| args.shown_time(latest)),
             amounts: (amounts.told()).filter(|_| times.is_some() || amounts.has_left_out()),
             compared: (target == Target::Readings && items > 0).then(|| *load.compared.lock()),
+            effect: load
+                .voiding
+                .effect
+                .lock()
+                .take()
+                .filter(|_| is_complete(outcome)),
         }
     }
 
@@ -171,6 +181,11 @@ impl Summary {
         }
         text.extend(self.amounts.as_ref().map(AmountsSummary::text));
         text.extend(self.compared.map(Compared::text));
+        if let Some(effect) = &self.effect {
+            let _ = writeln!(text, "Ids: {}", effect.text(self.dry_run));
+        } else if self.voids && self.to_the_end {
+            text += "The ids were not looked up, so they may match nothing\n";
+        }
         if self.in_doubt > 0 {
             text += if self.voids {
                 "Items in doubt may be voided or not; void them again\n"
@@ -200,7 +215,13 @@ impl Summary {
         let noun = self.noun;
         if self.dry_run {
             "Dry run: nothing was posted\n".to_owned()
+        } else if self.voids && self.items + self.in_doubt == 0 {
+            "Nothing was voided\n".to_owned()
         } else {
+            let done = self
+                .effect
+                .as_ref()
+                .map_or(self.items, |effect| effect.voided);
             format!(
                 "{} {} in {:.1} s ({} {noun}s/s) from {} read, {} {}\n",
                 match (self.to_the_end, self.voids) {
@@ -208,7 +229,7 @@ impl Summary {
                     (true, true) => "Voided",
                     (false, _) => "Stopped after",
                 },
-                counted(HumanCount(self.items), noun),
+                counted(HumanCount(done), noun),
                 self.seconds,
                 HumanCount((self.items as f64 / self.seconds.max(0.001)) as u64),
                 counted(HumanCount(self.lines), "line"),

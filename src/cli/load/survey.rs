@@ -27,7 +27,7 @@ pub(super) fn add_files<'f>(
 }
 
 /// Lets `read` read a file before it is loaded; `None` if the file can't be read twice.
-pub(super) fn read_ahead<T>(
+fn read_ahead<T>(
     named: &Named,
     load: &Load,
     read: impl FnOnce(Input<'_>) -> T,

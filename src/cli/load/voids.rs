@@ -1,57 +1,195 @@
-//! Guards a void of items against rows that mean something else: readings, or one period's events.
+//! Voids the rows of files: reads all of them, checks them, and only then posts them.
 //!
-//! Invariant: regular files are checked to their end before anything is posted, because a void is
-//! permanent. A pipe is checked row by row.
+//! Invariant: nothing is posted unless the input was read to its end and has passed the check,
+//! because a void is permanent. With `--skip-invalid`, the rows of refused ids are left out.
 
-use headcount_import::{Event, ReadError, Warning};
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::Load;
-use super::files::Named;
-use super::survey::read_ahead;
+use futures_util::stream;
+use headcount_client::PublicClient;
+use headcount_import::{Reading, Shown, ShownTime};
+use headcount_model::Quarter;
+use parking_lot::Mutex;
 
-const ARE_READINGS: &str = "the rows look like readings, but this would void the items and events \
-    with the same ids; add --readings. If you do mean items, name their ids with --id-column. A \
-    void cannot be undone";
+use super::amounts::values;
+use super::held::Held;
+use super::{Batches, Load, LoadError, post_all};
+use crate::cli::client::retry::RetryArgs;
+use crate::cli::void_check::{
+    CheckError, Claim, Effect, Fault, LookUp, Place, Rows, check, check_scope, refusal,
+};
 
-const HAS_TIMES: &str = "the rows have times, but a void has none: each id leaves every period, \
-    also earlier and later ones, and can never count again";
+/// Whether a void looks its ids up first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Check {
+    LookUp,
+    Unchecked,
+}
 
-/// Refuses readings, and warns of times.
-pub(super) fn check(event: &Event<'_>, load: &Load) -> Result<(), ReadError> {
-    match *event {
-        Event::Warning {
-            line,
-            kind: Warning::UnusedValues,
-            ..
-        } if load.args.id_column.is_none() => {
-            return Err(ReadError::Line(line, ARE_READINGS.to_owned()));
+/// What the reading thread collects for the check, and what the check finds.
+#[derive(Default)]
+pub(super) struct Voiding {
+    rows: Mutex<Rows>,
+    /// The name of each file, by its number in a [`Place`].
+    files: Mutex<Vec<Arc<str>>>,
+    pub effect: Mutex<Option<Effect>>,
+    /// Set by the reading thread before it ends the batches.
+    pub is_read_whole: AtomicBool,
+}
+
+impl Voiding {
+    /// Notes the next row, which is on `line` of `file`.
+    pub(super) fn add(
+        &self,
+        names: [&str; 2],
+        (row, file, line): (u64, &Arc<str>, u64),
+        shown: Shown,
+    ) -> io::Result<()> {
+        let mut files = self.files.lock();
+        if files.last().is_none_or(|last| !Arc::ptr_eq(last, file)) {
+            files.push(Arc::clone(file));
         }
-        Event::Warning {
-            kind: Warning::UnusedTimes,
-            ..
-        }
-        | Event::Item { time: Some(_), .. }
-            if load.report.is_first(Warning::UnusedTimes) =>
-        {
-            load.report.caution(HAS_TIMES)
-        }
-        _ => {}
+        let file = files.len() - 1;
+        let added = self
+            .rows
+            .lock()
+            .add(names, Place { row, file, line }, shown);
+        added.map_err(|error| io::Error::other(CheckError::Temporary(error)))
+    }
+
+    fn file_of(&self, place: Place) -> Arc<str> {
+        Arc::clone(&self.files.lock()[place.file])
+    }
+}
+
+/// What an item's row shows: the time that flags select, in Unix `seconds`, or else `other`'s.
+pub(super) fn shown_by_item(seconds: Option<i64>, other: &Shown) -> Shown {
+    let time = match seconds.map_or(other.time, |seconds| ShownTime::At(seconds * 1_000)) {
+        // The service keeps only the quarter-hour, so its rows are alike.
+        ShownTime::At(ms) => ShownTime::At(Quarter::nearest(ms / 1_000).start_seconds() * 1_000),
+        time => time,
+    };
+    Shown {
+        time,
+        ..Shown::default()
+    }
+}
+
+/// What a reading's row shows: what flags select, and for the rest what `other` cells have.
+pub(super) fn shown_by_reading(reading: &Reading<'_>, other: Shown) -> Shown {
+    let options = reading.columns;
+    let has_revision = options.revision.is_some() || options.revision_column.is_some();
+    let amounts = values(reading).map(|(meter, amount)| (meter.to_owned(), Some(amount)));
+    Shown {
+        time: reading.time_ms.map_or(other.time, ShownTime::At),
+        revision: has_revision.then_some(reading.revision).or(other.revision),
+        amounts: if options.values.is_empty() {
+            other.amounts
+        } else {
+            amounts.collect()
+        },
+    }
+}
+
+/// A set of row numbers, with a bit for each row.
+#[derive(Default)]
+struct RowSet(Vec<u64>);
+
+impl RowSet {
+    fn insert(&mut self, row: u64) {
+        let at = (row / 64) as usize;
+        self.0.resize(self.0.len().max(at + 1), 0);
+        self.0[at] |= 1 << (row % 64);
+    }
+
+    fn contains(&self, row: u64) -> bool {
+        (self.0.get((row / 64) as usize)).is_some_and(|bits| bits >> (row % 64) & 1 == 1)
+    }
+}
+
+/// Voids the rows of `batches`. A failure is recorded in `load`.
+pub(super) async fn void_all(load: &Load, client: Option<PublicClient>, batches: Batches) {
+    if let Err(error) = hold_check_and_post(load, client, batches).await {
+        load.fail(LoadError::Void(error));
+    }
+}
+
+async fn hold_check_and_post(
+    load: &Load,
+    client: Option<PublicClient>,
+    mut batches: Batches,
+) -> Result<(), CheckError> {
+    let mut held = Held::new();
+    while let Some(batch) = batches.recv().await {
+        held.add(batch)?;
+    }
+    let is_whole = load.voiding.is_read_whole.load(Ordering::Acquire);
+    let Some(client) = client.filter(|_| is_whole && load.check_stop().is_ok()) else {
+        return Ok(());
+    };
+    let skipped = match load.check {
+        Check::LookUp => check_all(load, &client).await?,
+        Check::Unchecked => RowSet::default(),
+    };
+    if load.args.dry_run {
+        return Ok(());
+    }
+    let (mut rows, mut failure) = (0, None);
+    let batches = held.into_batches(load.target)?;
+    let batches = batches.map_while(|batch| {
+        let batch = batch.map_err(|error| failure = Some(error)).ok()?;
+        let first = rows;
+        rows += batch.lines.len() as u64;
+        let left_out = (first..rows).filter(|row| skipped.contains(*row));
+        let left_out = BTreeSet::from_iter(left_out.map(|row| (row - first) as usize));
+        load.check_stop().ok().map(|()| batch.without(&left_out))
+    });
+    post_all(load, client, stream::iter(batches)).await;
+    if let Some(error) = failure {
+        load.fail(LoadError::Held(error));
     }
     Ok(())
 }
 
-/// Applies [`check`] to a regular file. The load reports any other fault when it gets there.
-pub(super) fn check_file(named: &Named, load: &Load) -> Result<(), ReadError> {
-    let mut refusal = None;
-    read_ahead(named, load, |input| {
-        let _ =
-            headcount_import::read_part(input, named.part.as_ref(), &load.options, &mut |event| {
-                if let Err(error) = check(&event, load) {
-                    refusal = Some(error);
-                    return Err(ReadError::Stopped);
-                }
-                load.check_stop()
-            });
-    })?;
-    refusal.map_or(Ok(()), Err)
+/// Checks all rows, and returns those that `--skip-invalid` leaves out.
+async fn check_all(load: &Load, client: &PublicClient) -> Result<RowSet, CheckError> {
+    let (args, voiding) = (&load.args, &load.voiding);
+    let look_up = LookUp {
+        client,
+        target: load.target,
+        of_correction: args.revision.is_some_and(|revision| revision > 0),
+        retry: RetryArgs {
+            retry_for_s: args.retry_for_s,
+        },
+        tell: &|text| load.report.note(text),
+    };
+    let mut skipped = RowSet::default();
+    let refused = |claim: &Claim, fault: &Fault| {
+        load.totals.refused.add(claim.rows);
+        claim.numbers.iter().for_each(|row| skipped.insert(*row));
+        if args.skip_invalid || args.dry_run {
+            let (file, detail) = (voiding.file_of(claim.place), refusal(claim, fault));
+            (load.report).rejected(&file, claim.place.line, fault.kind(), &detail);
+        }
+    };
+    load.report.progress.set_message("looking the ids up");
+    let rows = std::mem::take(&mut *voiding.rows.lock());
+    let checked = check(
+        look_up,
+        (rows, args.skip_invalid),
+        args.connections,
+        refused,
+    )
+    .await?;
+    if !(args.skip_invalid && checked.has_refused()) {
+        checked.passed(|place| format!("{}, line {}: ", voiding.file_of(place), place.line))?;
+    }
+    if args.dry_run {
+        check_scope(look_up).await?;
+    }
+    *voiding.effect.lock() = Some(checked.effect);
+    Ok(skipped)
 }

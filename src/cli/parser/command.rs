@@ -122,7 +122,8 @@ Put -- before a tenant or id that may begin with a hyphen:
     ///
     /// The exit status is 0 if the reading is admitted, and 3 if a limit refuses it. Status 4 means
     /// that the reading may count, as after a lost response: unless a repeat is admitted, void the
-    /// id with `headcount void --readings`. After an error with status 1 or 2, nothing was stored.
+    /// id with `headcount void --readings --unchecked`. After an error with status 1 or 2, nothing
+    /// was stored.
     #[command(after_help = "\
 Spend 800 of May's 1,000 tokens:
   headcount spend acme req-1 tokens=800 --time 2025-05-14T09:00:00Z \\
@@ -253,7 +254,7 @@ Close June, with adjustments for May:
     /// A request is retried if it gets no response, 5xx, 429 or 408, after any delay that the
     /// response asks for. A batch that is too large (413) or too slow (408) is split in half.
     /// Redirects are not followed. The exit status is 0 only if every row was acknowledged or
-    /// skipped by --null.
+    /// skipped by --null, and no reading was found to conflict with a stored one.
     #[command(after_help = "\
 See how a file would be read:
   headcount load items.csv --dry-run
@@ -281,8 +282,11 @@ Count a list of ids for one tenant:
     /// tenant's data.
     ///
     /// Pass either a tenant and its ids, or files, which are read as by `headcount load`. A mix of
-    /// the two is refused, so use --tenant and --id for names that look like files. The API key
-    /// needs the delete scope.
+    /// the two is refused, so use --tenant and --id for names that look like files.
+    ///
+    /// The whole input is read and looked up first. Nothing is voided if an id is unknown, or if it
+    /// has events, meters or revisions that its rows do not show. The API key needs the delete and
+    /// read scopes, or with --unchecked only delete.
     Void(VoidArgs),
     /// Permanently erase tenants with all their data.
     ///

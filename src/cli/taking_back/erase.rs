@@ -12,6 +12,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use indicatif::HumanCount;
 use thiserror::Error;
 
+use super::reading_count::{ReadingCount, count_readings};
 use crate::cli::admin::operator::confirm;
 use crate::cli::client::retry::{RetryArgs, remedy, retried};
 use crate::cli::counts::listing::visible;
@@ -143,8 +144,8 @@ pub async fn erase(args: &EraseArgs) -> Result<bool, EraseError> {
     if args.reopen && !can_reopen {
         return Err(EraseError::InCluster);
     }
-    let readings = stream::iter(&chosen).map(|tenant| has_only_readings(client, tenant, args));
-    let readings: Vec<bool> = readings.buffered(REQUESTS_MAX).collect().await;
+    let readings = stream::iter(&chosen).map(|tenant| readings_of(client, tenant));
+    let readings: Vec<_> = readings.buffered(REQUESTS_MAX).collect().await;
     let what =
         overview(&chosen, &previews, &readings) + &consequences(args, names.len(), can_reopen);
     if args.dry_run {
@@ -226,33 +227,36 @@ async fn listed(
     }
 }
 
-async fn has_only_readings(client: &PublicClient, (name, row): &Chosen, args: &EraseArgs) -> bool {
-    // A listed tenant without items must have readings.
-    row.as_ref().is_some_and(|row| row.count == 0)
-        && (args.prefix.is_some()
-            || client
-                .meters(name)
-                .await
-                .is_ok_and(|meters| !meters.is_empty()))
+/// `None` if the tenant can't be read, which does not prevent its erasure.
+async fn readings_of(client: &PublicClient, (name, row): &Chosen) -> Option<ReadingCount> {
+    row.as_ref()?;
+    count_readings(client, name).await.ok()
 }
 
-fn overview(chosen: &[Chosen], previews: &[ErasurePreview], only_readings: &[bool]) -> String {
-    let rows = chosen.iter().zip(previews).zip(only_readings);
-    let rows = rows.map(|(((name, row), preview), only_readings)| {
+fn overview(
+    chosen: &[Chosen],
+    previews: &[ErasurePreview],
+    readings: &[Option<ReadingCount>],
+) -> String {
+    const UNREADABLE: &str = "not readable";
+    let rows = chosen.iter().zip(previews).zip(readings);
+    let rows = rows.map(|(((name, row), preview), readings)| {
         let count = match row {
             Some(row) if preview.erased && row.count > 0 => {
                 format!("{} (erased only in part)", HumanCount(row.count))
             }
             _ if preview.erased => "erased already".to_owned(),
-            None => "not readable".to_owned(),
+            None => UNREADABLE.to_owned(),
             Some(row) if !row.exact => format!("{} (not exact)", HumanCount(row.count)),
-            Some(_) if *only_readings => "0 (has readings)".to_owned(),
-            Some(row) if row.count == 0 => "0 (check the name)".to_owned(),
+            Some(row) if row.count == 0 && *readings == Some(ReadingCount::Exactly(0)) => {
+                "0 (check the name)".to_owned()
+            }
             Some(row) => HumanCount(row.count).to_string(),
         };
-        [visible(name, true).into_owned(), count]
+        let readings = readings.map_or_else(|| UNREADABLE.to_owned(), |count| count.to_string());
+        [visible(name, true).into_owned(), count, readings]
     });
-    let head = ["TENANT", "COUNT"].map(str::to_owned);
+    let head = ["TENANT", "ITEMS", "READINGS"].map(str::to_owned);
     table(1, [head].into_iter().chain(rows).collect())
 }
 

@@ -5,6 +5,7 @@
 mod erase;
 mod expire;
 mod purge;
+mod reading_count;
 mod void;
 
 pub use erase::{EraseArgs, EraseError, erase};

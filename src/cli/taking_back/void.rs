@@ -11,12 +11,13 @@ use serde_json::json;
 use thiserror::Error;
 
 use crate::cli::add::{REQUEST_ITEMS_MAX, post, with_reason};
-use crate::cli::client::doubts::Doubt;
 use crate::cli::client::retry::{RetryArgs, remedy, warn};
 use crate::cli::client::target::Target;
-use crate::cli::load::{LoadArgs, LoadError, post_files};
+use crate::cli::load::{Check, LoadArgs, LoadError, post_files};
 use crate::cli::output::print::{print, print_json};
+use crate::cli::void_check::{CheckError, Effect, LookUp, Place, Rows, check, check_scope};
 use headcount_client::{ClientError, PublicClient};
+use headcount_import::Shown;
 use headcount_model::plural::agree;
 use headcount_model::{NameError, TenantName, check_item_id};
 
@@ -25,9 +26,6 @@ const EXTENSIONS: [&str; 13] = [
     "csv", "tsv", "psv", "tab", "txt", "dat", "json", "jsonl", "ndjson", "parquet", "xlsx", "gz",
     "zst",
 ];
-
-/// A warning, because an export of one meter or period hides the ids' other values.
-const ALL_METERS: &str = "a void removes all meters of an id, in every period and revision";
 
 /// The arguments of `headcount void`.
 #[derive(Debug, Args)]
@@ -39,11 +37,16 @@ const ALL_METERS: &str = "a void removes all meters of an id, in every period an
         .help("A tenant and its ids, or files or folders of items to void (- is standard input)")),
     mut_arg("tenant", |arg| arg.help("Tenant for --id, or for all rows of the files")),
     mut_arg("time_column", |arg| arg
-        .help("Column that holds the time. Only validated: a void applies to every period")),
+        .help("Column that holds the time. An id that also counts at other times is refused")),
     mut_arg("value_columns", |arg| arg.requires("readings")
-        .help("Column that holds an amount. Only validated and summed: a void covers all meters")),
+        .help("Column that holds an amount. An id with other meters or amounts is refused")),
     mut_arg("id_from_row", |arg| arg.requires(Resettable::Reset).requires("readings")),
-    mut_arg("revision", |arg| arg.help("Ignored: an id is voided whatever its revision")),
+    mut_arg("revision", |arg| arg
+        .help("Revision of all rows. Above 0 it is refused, because a void takes all revisions")),
+    mut_arg("allow_conflicts", |arg| arg.hide(true)),
+    mut_arg("dry_run", |arg| arg.help("Check the ids and show what would be voided")),
+    mut_arg("skip_invalid", |arg| arg.help("Void the other rows if some are invalid or refused. \
+        Skipped rows are reported, and make the exit status 1")),
     after_help = "\
 Void two ids:
   headcount void acme 5 6
@@ -73,6 +76,10 @@ pub struct VoidArgs {
     /// void without this flag does not affect them.
     #[arg(long)]
     pub readings: bool,
+    /// Void without looking the ids up: an id that has not arrived yet, or with a key that lacks
+    /// the read scope. Each id leaves all periods, meters and revisions, whatever its row shows.
+    #[arg(long)]
+    pub unchecked: bool,
     /// The files and how to read them. In place of files it may have a tenant and its ids.
     #[command(flatten)]
     pub load: LoadArgs,
@@ -109,6 +116,9 @@ pub enum VoidError {
     /// The URL or the key is not valid.
     #[error(transparent)]
     Client(#[from] ClientError),
+    /// The ids did not pass their check.
+    #[error(transparent)]
+    Check(#[from] CheckError),
     /// Not every row of the files was voided.
     #[error(transparent)]
     Files(#[from] LoadError),
@@ -158,14 +168,15 @@ pub async fn void(args: &VoidArgs) -> Result<(), VoidError> {
     } else {
         Target::Voids
     };
-    let named = named_ids(args)?;
-    if args.readings {
-        warn(ALL_METERS, args.load.json);
+    let check = if args.unchecked {
+        Check::Unchecked
+    } else {
+        Check::LookUp
+    };
+    match named_ids(args)? {
+        Some((tenant, ids)) => void_ids(tenant, ids, &args.load, target, check).await,
+        None => Ok(post_files(&args.load, target, check).await?),
     }
-    if let Some((tenant, ids)) = named {
-        return void_ids(tenant, ids, &args.load, target).await;
-    }
-    Ok(post_files(&args.load, target).await?)
 }
 
 /// The tenant and the ids on the command line; `None` if it names files.
@@ -222,53 +233,94 @@ async fn void_ids(
     ids: &[String],
     args: &LoadArgs,
     target: Target,
+    check: Check,
 ) -> Result<(), VoidError> {
     TenantName::new(tenant).map_err(|why| VoidError::Invalid("tenant", tenant.to_owned(), why))?;
     for id in ids {
         check_item_id(id).map_err(|why| VoidError::Invalid("id", id.clone(), why))?;
     }
+    let client = || PublicClient::new(&args.node.url)?.with_key(&args.key.key);
+    let retry = RetryArgs {
+        retry_for_s: args.retry_for_s,
+    };
+    let mut effect = None;
+    if check == Check::LookUp {
+        let look_up = LookUp {
+            client: &client()?,
+            target,
+            of_correction: false,
+            retry,
+            tell: &|text| warn(text, args.json),
+        };
+        effect = Some(check_ids(look_up, tenant, ids, args).await?);
+    }
     if !args.dry_run {
-        post_ids(tenant, ids, args, target).await?;
+        let items = Vec::from_iter(ids.iter().map(|id| json!({"id": id, "tenant": tenant})));
+        let size = args.batch_items.clamp(1, REQUEST_ITEMS_MAX);
+        let posted = post(&client()?, target, &items, size, retry, args.json).await;
+        posted.map_err(|stop| VoidError::Stopped {
+            accepted: stop.accepted,
+            ids: ids.len(),
+            in_doubt: stop.in_doubt,
+            error: stop.error,
+        })?;
+    }
+    // The ids are voided even if the result can't be written.
+    let _ = print_result(tenant, ids, effect.as_ref(), args, target);
+    Ok(())
+}
+
+async fn check_ids(
+    look_up: LookUp<'_>,
+    tenant: &str,
+    ids: &[String],
+    args: &LoadArgs,
+) -> Result<Effect, CheckError> {
+    let mut rows = Rows::default();
+    for (row, id) in (0..).zip(ids) {
+        let place = Place {
+            row,
+            ..Place::default()
+        };
+        rows.add([tenant, id], place, Shown::default())?;
+    }
+    let checked = check(look_up, (rows, false), args.connections, |_, _| {}).await?;
+    checked.passed(|_| String::new())?;
+    if args.dry_run {
+        check_scope(look_up).await?;
+    }
+    Ok(checked.effect)
+}
+
+/// `effect` is known only after a check.
+fn print_result(
+    tenant: &str,
+    ids: &[String],
+    effect: Option<&Effect>,
+    args: &LoadArgs,
+    target: Target,
+) -> bool {
+    if args.json {
+        let mut result = effect.map_or_else(|| json!({}), |effect| json!(effect));
+        if args.dry_run {
+            (result["dry_run"], result["tenant"]) = (true.into(), tenant.into());
+            result["ids"] = ids.into();
+        } else {
+            result["accepted"] = ids.len().into();
+        }
+        return print_json(&result);
     }
     let kind = if target.is_of_readings() {
         "the readings "
     } else {
         ""
     };
-    // The ids are voided even if the result can't be written.
-    let _ = match (args.dry_run, args.json) {
-        (false, false) => print(&format!("{} voided\n", ids.len())),
-        (false, true) => print_json(&json!({"accepted": ids.len()})),
-        (true, false) => print(&format!(
-            "Dry run: would void {kind}{ids:?} of the tenant {tenant:?}\n"
-        )),
-        (true, true) => print_json(&json!({"dry_run": true, "tenant": tenant, "ids": ids})),
+    let plan = (args.dry_run)
+        .then(|| format!("Dry run: would void {kind}{ids:?} of the tenant {tenant:?}\n"));
+    let result = match effect {
+        Some(effect) => effect.text(args.dry_run) + "\n",
+        None if args.dry_run => String::new(),
+        None => format!("{} voided without a look-up\n", ids.len()),
     };
-    Ok(())
-}
-
-async fn post_ids(
-    tenant: &str,
-    ids: &[String],
-    args: &LoadArgs,
-    target: Target,
-) -> Result<(), VoidError> {
-    let client = PublicClient::new(&args.node.url)?.with_key(&args.key.key)?;
-    let retry = RetryArgs {
-        retry_for_s: args.retry_for_s,
-    };
-    let doubt = Doubt::of(&client, tenant, target).await;
-    let items = Vec::from_iter(ids.iter().map(|id| json!({"id": id, "tenant": tenant})));
-    let size = args.batch_items.clamp(1, REQUEST_ITEMS_MAX);
-    let posted = post(&client, target, &items, size, retry, args.json).await;
-    posted.map_err(|stop| VoidError::Stopped {
-        accepted: stop.accepted,
-        ids: ids.len(),
-        in_doubt: stop.in_doubt,
-        error: stop.error,
-    })?;
-    if let Some(doubt) = doubt {
-        warn(&doubt.warning(tenant), args.json);
-    }
-    Ok(())
+    print(&(plan.unwrap_or_default() + &result))
 }

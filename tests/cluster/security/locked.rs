@@ -8,13 +8,15 @@ use std::net::TcpStream;
 use reqwest::{Client, Method};
 
 use crate::cluster::{Cluster, Setup};
-use crate::node::{ApiResponse, items, run};
+use crate::node::{ApiResponse, headcount, items, run};
 use crate::wait;
+use headcount_testkit::process;
 
 const COUNTERS: [&str; 2] = ["c1", "c2"];
 
 /// The routes between nodes below `/internal/v1/`, and whether a counter or a coordinator has each.
-const INTERNAL: [(Method, &str, bool); 19] = [
+const INTERNAL: [(Method, &str, bool); 20] = [
+    (Method::POST, "items", true),
     (Method::POST, "counts", true),
     (Method::POST, "node/counts", true),
     (Method::POST, "node/reports", true),
@@ -79,6 +81,66 @@ async fn a_coordinator_of_partitions_needs_keys_and_no_key_is_the_secret() {
             );
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_with_keys_checks_voids_and_is_not_restored_open() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let path = |name: &str| dir.path().join(name).display().to_string();
+    let file = format!("--keys-file={}", path("keys"));
+    let key = run(&["key", "add", &file, "admin", "--scope=admin"]).stdout;
+    let setup = || Setup::new().counters(&COUNTERS).partitions(2, 2);
+    let mut cluster = Cluster::prepare(setup());
+    cluster.start_coordinator_through(&[0], &COUNTERS, &[&file]);
+    cluster.start_counters();
+    let (url, secret) = (cluster.coordinator(0).process.url(), cluster.secret());
+    let at = |line: &str, input: &str| {
+        let mut command = headcount();
+        command.args(line.split(' ')).args(["--url", &url]);
+        process::run(command.env("HEADCOUNT_KEY", key.trim()), input)
+    };
+    let flags = "--tenant a --time-column at --tz UTC";
+    let may = "id,at\n1,2025-05-10\n2,2025-05-10\n3,2025-05-10\n";
+    let all = format!("{may}1,2025-04-10\n");
+    assert!(at(&format!("load {flags}"), &all).status.success());
+    let refused = at(&format!("void {flags}"), may);
+    assert!(refused.stderr.contains("2025-04-10"), "{refused:?}");
+    let voided = at(&format!("void {flags}"), &all);
+    assert!(voided.stdout.starts_with("Voided 3 items"), "{voided:?}");
+    assert_eq!(at("void a 1", "").stdout, "0 voided, 1 voided already\n");
+
+    let backup = path("backup");
+    wait::until("a backup", async || {
+        let made = at(
+            &format!("backup --to {backup} --cluster-secret-file {secret}"),
+            "",
+        );
+        made.status.success().then_some(()).ok_or(made.stderr)
+    })
+    .await;
+    drop(cluster);
+    let mut next = Cluster::prepare(setup());
+    for name in COUNTERS {
+        let to = next.data_dir(name).display().to_string();
+        next.operate(&[
+            "restore",
+            "--from",
+            &backup,
+            "--data-dir",
+            &to,
+            "--name",
+            name,
+        ]);
+    }
+    next.start_counters();
+    next.start_coordinator_through(&[0], &COUNTERS, &[]);
+    let open = &mut next.coordinator(0).process;
+    assert_eq!(open.wait().code(), Some(2));
+    assert!(
+        open.log().contains("a service with API keys"),
+        "{}",
+        open.log()
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -9,7 +9,7 @@ for round in 1 2 3 4; do
     time: (([1738364400000, 1740783600000, 1743458400000][(. + $round) % 3]) + [-1, 0, 1, 500, 864e5][. % 5]),
     values: (if (. + $round) % 7 == 0 then {gb: 1} else {calls: (. % 2), gb: 1} end),
     dimensions: (if . % 13 == 0 then {} else {user: "\"ü\\ \(. * $round % 47)"} end)}' | headcount load --readings
-  headcount void --readings disputed $(seq $round 9 100)
+  headcount void --readings --unchecked disputed $(seq $round 9 100)
   headcount close berlin --tz Europe/Berlin --meter calls:distinct:user --meter gb \
     --from 2025-0$round-01 --to 2025-0$((round + 1))-01
   for month in $(seq $round); do

@@ -344,7 +344,10 @@ fn a_voided_half_or_a_fast_clock_gives_no_credit() {
         let url = node.url();
         output(
             url,
-            &format!("void --readings --tenant hooli --id carry-out-{}", day(2)),
+            &format!(
+                "void --readings --unchecked --tenant hooli --id carry-out-{}",
+                day(2)
+            ),
         );
         failure(url, &expire(2, "--carry credits"), "is voided");
         assert_eq!(sums(url, 1), SUMS);

@@ -253,11 +253,9 @@ fn other_commands_name_the_horizon() {
     );
     failure(url, spend, &format!("exactly {remedy};"));
     output(url, &format!("{spend},{remedy}"));
-    assert!(
-        at(url, "void --readings b 1")
-            .stderr
-            .contains("only expired")
-    );
+    failure(url, "void --readings a OLD-ID", "has expired");
+    let voided = output(url, "void --readings a OLD-ID KEPT-ID");
+    assert_eq!(voided, "1 voided (m 700), 1 expired\n");
 }
 
 #[test]
@@ -271,7 +269,8 @@ fn a_load_counts_its_expired_rows() {
         "{text}"
     );
     for (id, conflicting) in [("new", 0), ("OLD-ID", 1)] {
-        let summary = parsed(&load(node.url(), &[row("a", id, JUNE, 1)], " --json"));
+        let rows = [row("a", id, JUNE, 1)];
+        let summary = parsed(&load(node.url(), &rows, " --json --allow-conflicts"));
         assert_eq!(
             [&summary["expired"], &summary["conflicting"]],
             [0, conflicting]

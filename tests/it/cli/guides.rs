@@ -103,6 +103,13 @@ fn the_guide_to_forgetting_is_true() {
 }
 
 #[test]
+fn an_alias_that_would_lose_against_the_name_is_refused() {
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/forgetting/rename.py");
+    let refusal = try_run(&format!("python3 {script} /dev/null ann zed")).expect_err("refused");
+    assert!(refusal.contains("must sort before"), "{refusal}");
+}
+
+#[test]
 fn forgetting_a_partly_corrected_reading_leaves_no_name_on_disk() {
     let shared =
         r#""tenant":"z","id":1,"time":"2025-07-02T09:00Z","dimensions":{"user":"ann@example.com"}"#;

@@ -139,8 +139,7 @@ fn unused_times_and_zones_are_pointed_out_where_they_matter() {
             .stderr
     };
     assert!(told("load local").ends_with("add --time-column \"at\"\n"));
-    let voided = told("void local");
-    assert!(voided.contains("every period") && !voided.contains("--time-column"));
+    assert_eq!(told("void local --unchecked"), "");
     let zoned = "load --time-column at --tz Asia/Tokyo unix";
     assert!(told(zoned).contains("\"Asia/Tokyo\" of --tz applies to no row"));
     assert_eq!(told(&format!("{zoned} local")), "");

@@ -47,20 +47,20 @@ fn a_load_reports_amounts_lost_to_repeated_ids_and_a_revision_corrects_them() {
         &format!("void {path} --tenant a --id-column invoice"),
     ] {
         let missed = at(node.url(), void);
-        assert!(missed.stderr.contains("only readings"), "{missed:?}");
+        assert!(
+            !missed.status.success() && missed.stderr.contains("is a reading"),
+            "{missed:?}"
+        );
     }
     for erase in ["erase --prefix a --dry-run", "erase a --dry-run"] {
-        assert!(output(node.url(), erase).contains("0 (has readings)"));
+        assert!(output(node.url(), erase).contains("a           0         1\n"));
     }
     assert_eq!(total(&node, "units"), "1137");
-    let told = at(node.url(), "void --readings a 7").stderr;
-    assert!(
-        told.lines().count() == 1 && told.contains("all meters"),
-        "{told}"
-    );
+    let told = output(node.url(), "void --readings a 7");
+    assert_eq!(told, "1 voided (cost -5, units 1137)\n");
     assert_eq!(total(&node, "units"), "0");
     let mistyped = at(node.url(), "void --readings b 7");
-    assert!(mistyped.stderr.contains("had no readings"), "{mistyped:?}");
+    assert!(mistyped.stderr.contains("is unknown"), "{mistyped:?}");
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn a_load_reports_rows_that_conflict_with_stored_readings() {
     output(node.url(), "void --readings a 5 6");
     let later = "1,2,0 2,2,0 3,0,0 4,2,0 5,1,0 6,1,0 7,1,0 8,1,0";
     let ran = load(later, "");
-    assert!(ran.status.success(), "{ran:?}");
+    assert_eq!(ran.status.code(), Some(1), "{ran:?}");
     assert!(
         ran.stdout.contains("3 conflicting, 2 voided, 1 outranked"),
         "{ran:?}"
@@ -134,6 +134,32 @@ fn a_load_reports_rows_that_conflict_with_stored_readings() {
         back.stdout.contains("1 conflicting") && back.stderr.contains("--revision 11"),
         "{back:?}"
     );
+}
+
+#[test]
+fn a_load_fails_only_for_conflicts_and_outranked_corrections() {
+    let node = Node::start(&[]);
+    let by_column = "--revision-column updated";
+    let history = "1,1,0 1,2,1 1,3,2 2,5,2 3,5,0";
+    for (rows, flags, status) in [
+        (history, by_column, 0),
+        (history, by_column, 0),
+        ("1,1,0 2,9,0", "", 0),
+        ("1,0,0", "--revision 1", 0),
+        ("1,1,0 2,0,1 4,7,1", by_column, 0),
+        ("1,1,0 2,7,1 4,7,1", by_column, 1),
+        ("2,7,0", "--revision 1", 1),
+        ("2,7,0", "--revision 1 --allow-conflicts", 0),
+        ("3,6,0", "", 1),
+        ("3,6,0", "--allow-conflicts", 0),
+        ("5,1,1 5,2,2 3,6,0", by_column, 1),
+        ("3,6,0", "--revision 1", 0),
+    ] {
+        let ran = load_costs(&node, rows, flags);
+        assert_eq!(ran.status.code(), Some(status), "{rows} {flags}: {ran:?}");
+        assert!(status == 0 || ran.stderr.contains("--revision"), "{ran:?}");
+    }
+    assert_eq!(total(&node, "cost"), "23");
 }
 
 #[test]

@@ -26,6 +26,7 @@ pub(crate) mod taking_back;
 pub(crate) mod terminal;
 pub(crate) mod usage;
 pub(crate) mod usage_meters;
+mod void_checks;
 
 use std::fmt::Write;
 use std::io::Write as _;
@@ -75,13 +76,13 @@ fn count_is_retried_as_the_other_commands_are() {
 
 #[test]
 fn add_and_void_halve_what_is_too_slow_or_too_large() {
-    for command in ["add", "void"] {
+    for command in [&["add"][..], &["void", "--unchecked"]] {
         let strict = load::server(|(_, body), _| match body.lines().count() {
             4 => load::answer("408 Request Timeout", "", ""),
             2 => load::answer("413 Content Too Large", "", ""),
             _ => load::answer("200 OK", "", r#"{"accepted":1}"#),
         });
-        let ran = run(&[command, "--url", &strict.url, "t", "1", "2", "3", "4"]);
+        let ran = run(&[command, &["--url", &strict.url, "t", "1", "2", "3", "4"]].concat());
         assert!(ran.stdout.starts_with("4 "), "{}", ran.stderr);
         let requests = strict.requests.lock();
         let posts = requests.iter().filter(|(line, _)| line.starts_with("POST"));
@@ -395,7 +396,10 @@ fn the_key_list_separates_tenant_names_unambiguously() {
     let key = |args: &str| {
         let mut command = headcount();
         process::run(
-            command.current_dir(&dir).arg("key").args(args.split(' ')),
+            command
+                .env("HEADCOUNT_DATA_DIR", dir.path())
+                .arg("key")
+                .args(args.split(' ')),
             "",
         )
     };

@@ -35,13 +35,13 @@ fn a_spend_is_admitted_repeated_or_refused() {
 }
 
 #[test]
-fn add_warns_about_an_id_that_is_spelled_like_an_amount() {
+fn add_refuses_an_id_that_is_spelled_like_an_amount() {
     let node = Node::start(&[]);
-    let added = at(node.url(), "add acme r1 tokens=800");
-    assert_eq!(added.stdout, "2 accepted, 2 new\n");
-    assert!(added.stderr.contains("counts 2 ids"), "{}", added.stderr);
-    let warned = at(node.url(), "add acme r1 cost=-0.5 --json").stderr;
-    assert!(parsed(&warned)["warning"].is_string(), "{warned}");
+    for line in ["add acme r1 tokens=800", "add acme cost=-0.5"] {
+        failure(node.url(), line, "not as an amount");
+    }
+    let literal = crate::node::run(&["add", "--url", node.url(), "--", "acme", "r1", "page=2"]);
+    assert_eq!(literal.stdout, "2 accepted, 2 new\n");
     assert_eq!(at(node.url(), "add acme YQ== cn=ann =5").stderr, "");
 }
 

@@ -6,7 +6,7 @@
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::export::{FIELDS, fill};
+use super::export::{FIELDS, fill, parsed};
 use super::load::{accepted, answer, server};
 use crate::node::{Node, Ran, headcount};
 use crate::security::keys;
@@ -26,6 +26,10 @@ impl User {
             key: String::new(),
             dir: tempfile::tempdir().expect("a directory"),
         }
+    }
+
+    pub(super) fn with_key(self, key: String) -> Self {
+        Self { key, ..self }
     }
 
     pub(super) fn write(&self, name: &str, content: impl AsRef<[u8]>) {
@@ -72,10 +76,11 @@ fn void_takes_back_the_ids_that_it_names() {
     let user = User::of(node.url());
     user.ok("add a 1 2 -3 4 b.csv");
     assert!(user.ok("void a 4 --dry-run").starts_with("Dry run"));
-    assert_eq!(user.ok("void a 1 -3 later --batch-items 2"), "3 voided\n");
+    assert_eq!(user.ok("void a 1 -3 --batch-items 1"), "2 voided\n");
+    user.ok("void a later --unchecked");
     assert_eq!(
-        user.ok("void --tenant a --id b.csv --json"),
-        "{\"accepted\":1}\n"
+        parsed(&user.ok("void --tenant a --id b.csv --json")),
+        json!({"accepted": 1, "voided": 1, "already_voided": 0, "expired": 0, "taken_back": {}})
     );
     user.ok("add a 1 later");
     assert_eq!(user.ok("count a"), "a\t2\n");
@@ -104,10 +109,7 @@ fn void_takes_back_what_load_posted_with_the_same_arguments() {
         assert_eq!(user.ok("count a"), "a\t3\n", "{args}");
         let voided = user.types(&format!("void{args}"), input);
         assert!(voided.stdout.starts_with("Voided 2 items"), "{voided:?}");
-        assert_eq!(
-            voided.stderr.contains("every period"),
-            args.contains("--tz")
-        );
+        assert_eq!(voided.stderr, "");
         assert_eq!(user.ok("count a"), "a\t1\n", "{args}");
     }
 }
@@ -132,30 +134,10 @@ fn void_refuses_an_export_of_readings_before_it_voids_any_item() {
         }
         assert_eq!(user.ok("count a"), "a\t2\n", "{format}");
     }
-    let told = user.types("void export --readings --dry-run", "").stderr;
-    assert!(told.contains("all meters"), "{told}");
+    let told = user.types("void export --readings --dry-run", "").stdout;
+    assert!(told.contains("1 to void (n 5)"), "{told}");
     user.ok("void export --id-column id");
     assert_eq!(user.ok("count a"), "a\t1\n");
-}
-
-#[test]
-fn void_says_once_that_times_do_not_limit_it() {
-    let user = User::of("");
-    let cloud_event = json!({
-        "specversion": "1.0", "id": "1", "source": "s", "type": "t", "subject": "a",
-        "time": "2025-06-01T00:00:00Z",
-    });
-    for rows in [
-        "id,tenant,seen_at\n1,a,2025-06-01\n2,a,2025-06-02\n",
-        r#"{"id":1,"tenant":"a","time":1748736000}"#,
-        &cloud_event.to_string(),
-    ] {
-        user.write("june", rows);
-        for (line, input) in [("void --dry-run june", ""), ("void --dry-run", rows)] {
-            let told = user.types(line, input).stderr;
-            assert_eq!(told.matches("every period").count(), 1, "{rows}: {told}");
-        }
-    }
 }
 
 #[test]
@@ -189,10 +171,15 @@ fn void_sends_nothing_if_its_arguments_are_unclear() {
 fn erase_shows_what_would_go_and_needs_a_yes() {
     let node = Node::start(&[]);
     let user = User::of(node.url());
-    for line in ["add eu-1 1 2", "add eu-2 1", "void eu-3 1", "add us 1"] {
+    for line in [
+        "add eu-1 1 2",
+        "add eu-2 1",
+        "void eu-3 1 --unchecked",
+        "add us 1",
+    ] {
         user.ok(line);
     }
-    let shown = "TENANT  COUNT\neu-1        2\neu-2        1\n";
+    let shown = "TENANT  ITEMS  READINGS\neu-1        2         0\neu-2        1         0\n";
     let asked = user.fails("erase --prefix eu-", "pass --yes").stderr;
     assert!(
         asked.starts_with(shown) && asked.contains("all voided"),
@@ -267,10 +254,7 @@ fn a_key_that_may_only_delete_erases_its_tenants_by_name() {
     let admin = keys::add(data.path(), "admin", &["--scope", "admin"]);
     let deleter = keys::add(data.path(), "eu", &["--scope", "delete", "--prefix", "eu-"]);
     let node = Node::start_in(data.path(), &[]);
-    let [admin, deleter] = [admin, deleter].map(|key| User {
-        key,
-        ..User::of(node.url())
-    });
+    let [admin, deleter] = [admin, deleter].map(|key| User::of(node.url()).with_key(key));
     admin.ok("add eu-1 1");
     deleter.fails("erase --prefix eu- --yes", "needs the scope read");
     deleter.fails("erase eu-1 us --yes", "nothing was erased");
@@ -283,13 +267,6 @@ fn a_key_that_may_only_delete_erases_its_tenants_by_name() {
             .contains("not readable")
     );
     assert_eq!(admin.ok("tenants"), "");
-    for scope in ["delete", "admin"] {
-        let added = admin.types(
-            &format!("key add {scope} --scope {scope} --keys-file keys"),
-            "",
-        );
-        assert_eq!(added.stderr.contains("revocations"), scope == "delete");
-    }
 }
 
 #[test]
@@ -334,7 +311,7 @@ fn erase_reads_all_pages_and_reports_partial_progress() {
         0 => page("a1", Some("a1")),
         1 => page("a2", None),
         _ if line.contains("dry_run") => ok(&json!({"erased": false, "can_reopen": true})),
-        _ if line.contains("a2") => ok(&json!({"erased": true})),
+        _ if line.starts_with("DELETE") && line.contains("a2") => ok(&json!({"erased": true})),
         _ => answer("503 Service Unavailable", "", ""),
     });
     let line = "erase --prefix a --yes --retry-for-s 0";
@@ -403,16 +380,36 @@ fn an_older_service_is_named() {
 }
 
 #[test]
-fn void_warns_of_a_tenant_without_items() {
+fn erase_shows_the_number_of_readings() {
     let node = Node::start(&[]);
     let user = User::of(node.url());
-    user.ok("add acme 1");
-    assert!(
-        user.types("void acne 1", "")
-            .stderr
-            .contains("check its name")
+    let reading = |tenant: &str, id: u32, values: Value| {
+        json!({"tenant": tenant, "id": id, "time": 1_746_100_800, "values": values}).to_string()
+            + "\n"
+    };
+    let mut rows = String::from_iter((0..10_500).map(|id| reading("large", id, json!({"a": 1}))));
+    for (id, values) in [
+        (1, json!({"a": 1})),
+        (1, json!({"b": 1})),
+        (2, json!({"c": 1})),
+    ] {
+        rows += &reading("mixed", id, values);
+    }
+    rows += &reading("mixed", 3, json!({"a": 1}));
+    user.types("load --readings", &rows);
+    user.ok("void --readings mixed 3");
+    user.ok("add mixed 1 2 3 4 5");
+    let shown = user.ok("erase large mixed typo --dry-run");
+    let rows = shown.lines().skip(1).take(3);
+    let rows = Vec::from_iter(rows.map(|row| Vec::from_iter(row.split_whitespace()).join(" ")));
+    assert_eq!(
+        rows,
+        [
+            "large 0 at least 10,500",
+            "mixed 5 2",
+            "typo 0 (check the name) 0"
+        ]
     );
-    assert_eq!(user.types("void acme 1", "").stderr, "");
 }
 
 #[tokio::test]
@@ -422,7 +419,7 @@ async fn voids_and_reopened_tenants_do_not_grow() {
     for line in [
         "add kept 1",
         "add wrong 1 2",
-        "void kept 2 3",
+        "void kept 2 3 --unchecked",
         "erase wrong --reopen --yes",
     ] {
         user.ok(line);

@@ -58,7 +58,15 @@ async fn every_command_escapes_bidi_controls_on_a_terminal() {
     }
     assert_eq!(on_terminal("count $N"), format!("{ESCAPED}\t0\r\n"));
     assert_eq!(on_terminal("count $N | cat"), format!("{NAME}\t0\r\n"));
-    let piped = run(&["void", "--dry-run", "--json", "--tenant", NAME, "--id=1"]);
+    let piped = run(&[
+        "void",
+        "--dry-run",
+        "--unchecked",
+        "--json",
+        "--tenant",
+        NAME,
+        "--id=1",
+    ]);
     assert!(piped.stdout.contains(NAME), "{}", piped.stderr);
 }
 

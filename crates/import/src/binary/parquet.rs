@@ -52,7 +52,7 @@ pub(super) fn read(file: File, rows: &mut Rows<'_>) -> Result<(), ReadError> {
             .into_iter()
             .find(|&at| has_times(&schema[at], &names[at]))
         {
-            Some(at) => rows.warn(1, Warning::UnusedTimes, names[at].as_bytes())?,
+            Some(at) => rows.found_times(1, &names[at])?,
             None => rows.search_times(1, std::iter::empty())?,
         }
     }

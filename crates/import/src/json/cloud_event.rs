@@ -74,7 +74,9 @@ pub(super) fn take(line: u64, json: &str, rows: &mut Rows<'_>) -> Result<(), Rea
     if rows.is_null(1, &Value::Text(event.tenant.as_bytes().into())) {
         return rows.null();
     }
-    if event.time.is_none() {
+    if event.time.is_none() && rows.options.for_void {
+        return rows.valid(line, &event.id, &event.tenant, None);
+    } else if event.time.is_none() {
         rows.warn(line, Warning::Undated, event.id.as_bytes())?;
     }
     let time = event.time.unwrap_or(now);

@@ -137,6 +137,10 @@ impl Fields {
                 .map(|(name, json)| (name, object::time(json)));
             rows.search_times(line, others)?;
         }
+        if rows.reads_shown() {
+            rows.note_shown(|name, role| find(object, name, role));
+            rows.shown.amounts.extend(posted::shown_amounts(object));
+        }
         rows.row(line, |at| {
             at.checked_sub(keys)
                 .map_or_else(|| &values[at], |at| &more[at])

@@ -15,7 +15,7 @@ use crate::amount::TOO_LARGE;
 use crate::options::Role;
 use crate::quote::shown;
 use crate::rows::Rows;
-use crate::rows::{NO_DIMENSION, Posted};
+use crate::rows::{NO_DIMENSION, Posted, amount_of};
 use crate::value::Value;
 use crate::{NamedColumn, Problem, ReadError};
 
@@ -35,6 +35,17 @@ const TWICE: &str = "occurs more than once";
 /// Whether a row looks like a posted reading: it has a `values` object.
 pub(super) fn has_values(object: &Members<'_>) -> bool {
     (object.iter()).any(|(name, json)| **name == *b"values" && json.starts_with('{'))
+}
+
+/// The meters in a row's `values` object, each with its amount if that is valid.
+pub(super) fn shown_amounts(object: &Members<'_>) -> Vec<(String, Option<Decimal>)> {
+    let values = object.iter().filter(|(name, _)| **name == *b"values");
+    let amounts = values.filter_map(|(_, json)| present("values", json).ok());
+    let shown = amounts.flatten().map(|(meter, json)| {
+        let meter = String::from_utf8_lossy(&meter).into_owned();
+        (meter, amount_of(&of_role(json, Role::Amount)))
+    });
+    shown.collect()
 }
 
 /// Processes a row. `keys` are its id, its tenant unless `--tenant` is set, and its time.

@@ -4,6 +4,7 @@
 //! and the service would accept every item.
 
 mod last_row;
+mod other_cells;
 mod reading;
 
 use std::borrow::{Borrow, Cow};
@@ -13,10 +14,12 @@ use headcount_model::{
 };
 
 use self::last_row::RunningSum;
+pub(crate) use self::other_cells::{amount_of, is_own_export};
 pub(crate) use self::reading::NO_DIMENSION;
 use crate::names::{is_named, parts};
 use crate::path_columns::PathColumns;
 use crate::quote::shown;
+use crate::shown::Shown;
 use crate::source::{Earlier, Source};
 use crate::time::Times;
 use crate::value::{NOT_TEXT, Value};
@@ -71,6 +74,12 @@ pub(crate) struct Rows<'a> {
     pub times: Option<Times<'a>>,
     /// How many more rows to search for an unused time column.
     pub searches_left: u8,
+    /// The name of the time column that no flag selects, once it is found.
+    pub unused_times: Option<String>,
+    /// In a void, what the current row shows.
+    pub shown: Shown,
+    /// Whether the table has the header of one of Headcount's CSV exports.
+    pub is_own_export: bool,
     /// One for each meter.
     spellings: Vec<Spelling>,
     /// One for each meter.
@@ -110,6 +119,9 @@ impl<'a> Rows<'a> {
             has_items: false,
             times: (options.time.as_ref()).map(|time| Times::new(time, options.readings.is_some())),
             searches_left: u8::from(options.time.is_none()) * SEARCHED_ROWS_MAX,
+            unused_times: None,
+            shown: Shown::default(),
+            is_own_export: false,
             spellings: vec![Spelling::default(); options.meters()],
             sums: vec![RunningSum::default(); options.meters()],
             row_hash: Value::Missing,
@@ -164,6 +176,7 @@ impl<'a> Rows<'a> {
     /// Warns if the column names show that the table holds CloudEvents or exported readings.
     pub(crate) fn check_names(&mut self, line: u64, names: &[String]) -> Result<(), ReadError> {
         let has = |wanted: &str| names.iter().any(|name| name == wanted);
+        self.is_own_export = is_own_export(names);
         if has("specversion") {
             self.warn(line, Warning::CloudEvent, b"specversion")?;
         }
@@ -268,6 +281,9 @@ impl<'a> Rows<'a> {
         }
         if tenant.is_some() {
             self.check_spelling(line, name)?;
+        }
+        if self.reads_shown() {
+            self.tell_shown()?;
         }
         match &self.options.readings {
             Some(options) => self.reading(line, id, name, time, options, more),
@@ -406,7 +422,7 @@ impl<'a> Rows<'a> {
     /// Detects text that has changed on its way into the file or out of it.
     fn altered(&self, value: &str) -> Option<Warning> {
         let json = [Format::Json.name(), Format::Ndjson.name()];
-        if is_csv_escaped(value) && !json.contains(&self.detected.format) {
+        if is_csv_escaped(value) && !self.reads_shown() && !json.contains(&self.detected.format) {
             return Some(Warning::Escaped);
         }
         if value.starts_with(BYTE_ORDER_MARK) {
@@ -444,7 +460,10 @@ impl<'a> Rows<'a> {
         check: impl Fn(&str) -> Result<(), NameError>,
     ) -> Result<&'v str, Problem> {
         let text = match value {
-            Value::Text(bytes) => str::from_utf8(bytes).map_err(|_| self.not_text())?,
+            Value::Text(bytes) => match str::from_utf8(bytes).map_err(|_| self.not_text())? {
+                cell if self.reads_shown() => self.unescaped(what, cell)?,
+                text => text,
+            },
             Value::Joined(bytes) => str::from_utf8(bytes).map_err(|_| self.not_text())?,
             Value::Number(text) | Value::Rounded(text) => text,
             Value::Null => return Err(Problem::NoValue(what, "is null")),

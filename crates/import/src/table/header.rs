@@ -15,7 +15,7 @@ use crate::names::{Found, is_named};
 use crate::options::Role;
 use crate::quote::{listed, shown};
 use crate::row_id::Cells;
-use crate::rows::Rows;
+use crate::rows::{Rows, is_own_export};
 use crate::value::Value;
 use crate::{ReadError, Warning};
 
@@ -205,6 +205,12 @@ impl Header {
                 Vec::from_iter(others.map(|at| (name(at).into_owned(), cell(at, Role::Id))));
             rows.search_times(line, others.into_iter())?;
         }
+        if rows.reads_shown() {
+            rows.note_shown(|wanted, role| {
+                let at = (0..self.width).find(|&at| is_named(name(at).as_bytes(), wanted));
+                at.map_or(Value::Missing, |at| cell(at, role))
+            });
+        }
         // The hash above keeps a byte order mark: ids from rows must never change.
         rows.table_row(line, places, |index| {
             match cell(places.cells[index], places.roles[index]) {
@@ -255,6 +261,7 @@ impl Header {
         let is_header = matches!(kind, Kind::SameHeader | Kind::OtherHeader);
         if is_header {
             *self = Self::named(record, rows)?;
+            rows.is_own_export = is_own_export(&record.names());
         }
         Ok(is_header)
     }

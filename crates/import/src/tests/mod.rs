@@ -124,7 +124,7 @@ fn events_of(input: Input<'_>, part: Option<&Part>, words: &str) -> Vec<String> 
             } => Some(format!("{line}? {kind:?} in {column}")),
             Event::Member(name) => Some(format!("> {name}")),
             Event::Detected(detected) if words.contains("detected") => Some(detected.to_string()),
-            Event::Detected(_) | Event::Checking | Event::End { .. } => None,
+            Event::Detected(_) | Event::Shown(_) | Event::Checking | Event::End { .. } => None,
         });
         Ok(())
     });

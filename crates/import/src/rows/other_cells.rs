@@ -1,0 +1,127 @@
+//! Reads what a row that is to be voided shows in cells that no flag selects.
+//!
+//! Invariant: only a void reads these cells, so no load's ids depend on them. A cell that can't be
+//! read never makes a row invalid.
+
+use headcount_calendar::{Numbers, parse_instant_ms};
+use headcount_model::{Decimal, is_csv_escaped};
+
+use super::Rows;
+use crate::options::Role;
+use crate::time::without_format;
+use crate::value::Value;
+use crate::{Event, Format, Problem, ReadError, Shown, ShownTime};
+
+const MAY_BE_ESCAPED: &str = "begins with an apostrophe that a CSV export may have added for \
+    spreadsheets. Void an unchanged export, or write the rows as NDJSON, which escapes nothing";
+
+/// Whether these are the columns of a CSV file from `headcount readings`, `headcount usage --meter`
+/// or the dashboard, in which every text is escaped by [`headcount_model::csv_field`].
+pub(crate) fn is_own_export(names: &[String]) -> bool {
+    let names = names.iter().map(|name| name.trim_start_matches('\u{feff}'));
+    let names = Vec::from_iter(names);
+    let grouped = names.strip_prefix(&["tenant"]).unwrap_or(&names);
+    let grouped = grouped.strip_suffix(&["of"]).unwrap_or(grouped);
+    names
+        == [
+            "tenant",
+            "id",
+            "time",
+            "revision",
+            "meter",
+            "value",
+            "dimensions",
+        ]
+        || names == ["tenant", "meter", "of", "value", "from", "to", "readings"]
+        || matches!(
+            grouped,
+            ["meter", "measure", .., "from", "to", "value", "exact"]
+        )
+}
+
+fn text_of(value: &Value<'_>) -> Option<String> {
+    let text = String::from_utf8(value.spelt().ok()?.into_owned()).ok()?;
+    (!text.is_empty()).then_some(text)
+}
+
+pub(crate) fn amount_of(value: &Value<'_>) -> Option<Decimal> {
+    Decimal::value(&text_of(value)?).ok()
+}
+
+fn time_of(value: &Value<'_>) -> Option<i64> {
+    let moment = match value {
+        Value::Time(moment) => *moment,
+        _ => {
+            let text = text_of(value)?;
+            match parse_instant_ms(text.trim(), Numbers::Json, None) {
+                Ok(ms) => return Some(ms),
+                Err(_) => without_format(text.trim()).ok()?,
+            }
+        }
+    };
+    i64::try_from(moment.microseconds(None)? / 1_000).ok()
+}
+
+impl Rows<'_> {
+    /// Whether the rows' further cells matter. An id that is made of its row proves them already.
+    #[inline]
+    pub(crate) fn reads_shown(&self) -> bool {
+        self.options.for_void && !self.options.has_id_from_row()
+    }
+
+    /// Notes what the next row shows. `field` returns the cell or the field with a name.
+    pub(crate) fn note_shown<'v>(&mut self, field: impl Fn(&str, Role) -> Value<'v>) {
+        self.shown = Shown::default();
+        let time_in = |name: &str| time_of(&field(name, Role::Time)).map(ShownTime::At);
+        if self.options.readings.is_none() {
+            self.shown.time = (self.unused_times.as_deref().and_then(time_in)).unwrap_or_default();
+            return;
+        }
+        let time = time_in("time").unwrap_or_default();
+        let revision = text_of(&field("revision", Role::Dimension));
+        let revision = revision.and_then(|text| text.parse().ok());
+        let meter = text_of(&field("meter", Role::Dimension)).map(|meter| {
+            let meter = self.unescaped("meter", &meter).unwrap_or(&meter).to_owned();
+            // Only an export of readings has revisions. In the others, `value` is no single amount.
+            (
+                meter,
+                revision.and_then(|_| amount_of(&field("value", Role::Amount))),
+            )
+        });
+        self.shown = Shown {
+            time,
+            revision,
+            amounts: meter.into_iter().collect(),
+        };
+    }
+
+    /// Sends what the current row shows.
+    pub(crate) fn tell_shown(&mut self) -> Result<(), ReadError> {
+        let mut shown = std::mem::take(&mut self.shown);
+        let has_times = self.options.readings.is_none() && self.unused_times.is_some();
+        if has_times && shown.time == ShownTime::Absent {
+            shown.time = ShownTime::Unread;
+        }
+        self.tell(Event::Shown(&shown))
+    }
+
+    /// The name that a table's `cell` stands for in a void.
+    pub(crate) fn unescaped<'t>(
+        &self,
+        what: &'static str,
+        cell: &'t str,
+    ) -> Result<&'t str, Problem> {
+        let is_text_table = [Format::Csv, Format::Xlsx].map(Format::name);
+        if !is_csv_escaped(cell) || !is_text_table.contains(&self.detected.format) {
+            Ok(cell)
+        } else if self.is_own_export {
+            Ok(&cell[1..])
+        } else {
+            Err(Problem::Cell(
+                what,
+                crate::quote::shown(cell),
+                MAY_BE_ESCAPED,
+            ))
+        }
+    }
+}
