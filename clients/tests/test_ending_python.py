@@ -313,6 +313,23 @@ def test_close_gives_the_signal_back(program: Program) -> None:
     assert done.stdout.split() == ["1", "0"]
 
 
+def test_neither_close_nor_a_fork_removes_a_later_handler_in_c(program: Program) -> None:
+    done = program(
+        """
+        client = new()
+        __import__("faulthandler").register(SIGTERM, open(os.devnull, "w"))
+        if os.fork() == 0:
+            term()
+            os._exit(0)
+        client.close()
+        term()
+        print(os.wait()[1])
+        """,
+        0,
+    )
+    assert done.stdout == "0\n"
+
+
 def test_an_exit_that_is_cut_short_in_an_outage_loses_nothing(app: Path, proxy: Proxy, home: Path) -> None:
     proxy.faults = list(DOWN)
     code = f"url = {proxy.url!r}{PRELUDE}fill(new(retry_for=3600))"
@@ -320,6 +337,36 @@ def test_an_exit_that_is_cut_short_in_an_outage_loses_nothing(app: Path, proxy: 
         stack.callback(process.kill)
         until(lambda: len(proxy.seen) > 1)
     assert spooled(home) == IDS
+
+
+def test_ctrl_c_during_the_last_request_loses_nothing(
+    app: Path, proxy: Proxy, home: Path, hang: Callable[[object], None]
+) -> None:
+    proxy.faults = [hang]
+    code = f"url = {proxy.url!r}{PRELUDE}signal.signal(2, signal.default_int_handler); fill(new(timeout=3600))"
+    with subprocess.Popen([PYTHON, "-c", code], cwd=app) as process, contextlib.ExitStack() as stack:
+        stack.callback(process.kill)
+        until(lambda: proxy.seen)
+        process.send_signal(signal.SIGINT)
+        process.wait(WAIT_MAX_S)
+    assert spooled(home) == IDS
+
+
+@pytest.mark.parametrize("options", ["", "spool=os.environ['TMPDIR'] + '/own'"])
+def test_a_client_that_never_flushes_finds_what_is_left_later(program: Program, options: str) -> None:
+    program(
+        f"""
+        sys.modules["headcount._heir"].LOOK_S = 0
+        client = Client(url, {options})
+        if os.fork() == 0:
+            fill(new())
+            os._exit(0)
+        os.wait()
+        client.add("b", 1)
+        while client.count("a", flush=False) < 3: time.sleep(0.01)
+        """,
+        0,
+    )
 
 
 def test_gevent_delivers_at_sigterm(app: Path, proxy: Proxy, service: Service) -> None:

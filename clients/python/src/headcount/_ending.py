@@ -1,4 +1,4 @@
-"""What the clients of a process do at SIGTERM.
+"""What the clients of a process do at SIGTERM, and at the very end of an exit.
 
 The signal may interrupt the main thread while it holds any lock. So other threads do the work, and the handler waits
 for them only for a limited time.
@@ -9,6 +9,7 @@ Invariant: a fatal signal is delayed by at most `DELIVERY_MAX_S` and `KEEPING_MA
 from __future__ import annotations
 
 import _thread
+import atexit
 import contextlib
 import sys
 import time
@@ -17,7 +18,7 @@ from functools import partial
 from typing import Any
 
 from . import _rounds, _sigterm
-from ._reservations import last_settlements
+from ._reservations import last_settlements, settle_open
 from ._sender import Sender
 
 # Docker kills 10 s after SIGTERM.
@@ -59,6 +60,15 @@ def _save_all() -> None:
         sender.save()
 
 
+def _at_exit() -> None:
+    try:
+        # A daemon thread or a suspended generator never leaves its block.
+        settle_open()
+    finally:
+        # Ctrl-C may have ended the wait for the last round.
+        _save_all()
+
+
 def _save_and_hurry_all() -> None:
     for sender in _senders():
         sender.save()
@@ -96,3 +106,4 @@ def _native(name: str) -> Any:
 
 
 _sigterm.set_hooks(fatal=_rescue_all, ignored=_save_and_hurry_all, replaced=_save_all)
+atexit.register(_at_exit)

@@ -18,12 +18,16 @@ from ._spool import Spool
 from ._transport import Transport
 from ._types import DeliveryError, Failure, HeadcountError, SpoolError
 
+# How often a client that delivers looks for items. In a rolling restart, they appear after it was created.
+LOOK_S = 60
+
 
 class Heir(Rounds):
     def __init__(self, transport: Transport, batch_size: int, default: DefaultSpool, own_folder: str | None) -> None:
         self._batch_size = batch_size
         self._default = default
         self._own_folder = own_folder
+        self._looked_at = time.monotonic()
         sibling = transport.sibling()
         # So that the client's reads include these items.
         sibling.session = transport.session
@@ -32,6 +36,11 @@ class Heir(Rounds):
     def is_past_first_round(self) -> bool:
         """Return whether the leftovers that the client found at its creation have been tried."""
         return self._rounds_ended > 0 or (self._due == NEVER and self._thread is None)
+
+    def look_now_and_then(self) -> None:
+        if (now := time.monotonic()) >= self._looked_at + LOOK_S:
+            self._looked_at = now
+            self.resume()
 
     def has_items(self) -> bool:
         return any(map(self._has_items, self._folders()))

@@ -184,6 +184,8 @@ class Queue(Sender):
             return Outcome()
         kept = self._settle(result)
         if not (kept and (error := result.error)):
+            if not is_last:
+                self.heir.look_now_and_then()
             return Outcome()
         if is_last:
             return self._leave(error)

@@ -6,7 +6,6 @@ interrupt it. Only the process that opened a reservation settles it.
 
 from __future__ import annotations
 
-import atexit
 import contextlib
 import os
 import threading
@@ -307,5 +306,3 @@ def last_settlements(sender: Sender) -> list[Row]:
 
 
 _open: set[_Block] = set()
-# A daemon thread or a suspended generator never leaves its block.
-atexit.register(settle_open)

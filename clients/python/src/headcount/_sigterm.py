@@ -25,6 +25,16 @@ from typing import Any
 
 from . import _process, _uwsgi
 
+# The address of the function that has a signal. Unlike `getsignal`, it shows a handler that C code has installed.
+_getsig: Callable[[int], int]
+try:
+    import ctypes
+
+    _getsig = ctypes.PYFUNCTYPE(ctypes.c_size_t, ctypes.c_int)(("PyOS_getsig", ctypes.pythonapi))
+except (ImportError, AttributeError):
+    # A constant for each signal, so that such a handler goes unnoticed.
+    _getsig = int
+
 # How long other threads wait for the end of the process. It exceeds the time that the handler may take.
 HALT_MAX_S = 10
 
@@ -33,6 +43,8 @@ is_covered = False
 
 _pid = os.getpid()
 _is_wanted = False
+# What `_getsig` returned when the handler was installed.
+_installed = 0
 # Whether a signal has come that does not end PID 1. SIGKILL follows.
 _awaits_kill = False
 # The thread that runs the handler, and until when the others wait.
@@ -92,7 +104,7 @@ def release() -> None:
     """Give the signal back. Any handler in Python delays it until the main thread returns from a call into C."""
     global _is_wanted, is_covered
     _is_wanted = is_covered = False
-    if type(_signal.getsignal(SIGTERM)) is _Handler:
+    if type(_signal.getsignal(SIGTERM)) is _Handler and _getsig(SIGTERM) == _installed:
         # Only the main thread can.
         with contextlib.suppress(ValueError):
             _signal.signal(SIGTERM, _signal.SIG_DFL)
@@ -117,10 +129,11 @@ def notice_fork() -> None:
 
 
 def _install() -> None:
-    global is_covered
+    global _installed, is_covered
     # Raised in a subinterpreter.
     with contextlib.suppress(ValueError):
         _signal.signal(SIGTERM, _Handler(_signal.SIG_DFL))
+        _installed = _getsig(SIGTERM)
         is_covered = not (_awaits_kill or _process.is_forked())
 
 

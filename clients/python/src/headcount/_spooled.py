@@ -148,6 +148,8 @@ class SpoolSender(Sender):
                 elif with_refused or due == NEVER:
                     # Another client of the spool may have got the receipts.
                     self._transport.settlements.remove(it for it in settlements if it.row[0] not in this.refused)
+            if not self._is_exiting:
+                self.heir.look_now_and_then()
         except HeadcountError as stop:
             error = stop.with_traceback(None)
         except Exception as unforeseen:  # Callers wait for this round, whatever went wrong.
