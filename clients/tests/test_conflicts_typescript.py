@@ -113,6 +113,8 @@ def test_typescript_refuses_input_that_would_mean_something_else(script: Script)
         await assert.rejects(client.usage("a", { from: time, stepp: "day" }), { status: 400 });
         const configured = new Client(url, { url, port: 1, pool: 2, clock: 3, path: "/", keepTrying: true });
         same(await configured.count("a", { id: 1 }), 0);
+        const config = { apiKey: "k", timeout: 5 };
+        await new Client(url, { ...config, key: config.apiKey, timeoutMs: config.timeout * 1000 }).close();
     """)
 
 

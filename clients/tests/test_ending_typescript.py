@@ -195,6 +195,18 @@ def test_typescript_delivers_before_a_handler_raises_the_signal_again(host: Host
     assert (host.proxy.service.count("a"), host.records()) == (4, [])
 
 
+def test_typescript_leaves_a_mock_of_kill_to_a_test_of_the_handler(host: Host) -> None:
+    host.run("""
+        const client = start(), raised = [], mock = (process.kill = (_, name) => raised.push(name));
+        await fill(client);
+        process.once("SIGTERM", () => raise());
+        await until(() => process.listeners("SIGTERM").length === 2);
+        process.emit("SIGTERM");
+        assert.deepEqual([process.kill, raised], [mock, ["SIGTERM"]]);
+    """)
+    assert host.count_after_restart() == 3
+
+
 def test_typescript_holds_no_listener_when_it_is_idle(host: Host) -> None:
     host.run(
         """

@@ -1,6 +1,6 @@
 // Refuses a mistyped option in an object that may also have unrelated fields, such as a program's whole configuration.
 //
-// Invariant: a field is refused only if its name resembles an option's.
+// Invariant: a field is refused only if its name resembles that of an option which is not given.
 
 import type { ClientOptions, Paging, ReadOptions } from "./types.js";
 
@@ -34,9 +34,10 @@ export function checkReadOptions(given: unknown, known: readonly string[] = READ
 }
 
 export function checkSpelling(given: object, known: readonly string[]): void {
+  const missing = known.filter((name) => (given as Record<string, unknown>)[name] === undefined);
   for (const [field, value] of Object.entries(given)) {
     if (value === undefined || known.includes(field)) continue;
-    const meant = known.find((name) => isNear(stem(field), stem(name)));
+    const meant = missing.find((name) => isNear(stem(field), stem(name)));
     if (meant) throw new TypeError(`there is no option "${field}"; did you mean "${meant}"?`);
   }
 }

@@ -62,15 +62,16 @@ export class Signal {
 
   readonly #receive = (_: unknown, number: unknown): void => {
     const { process } = this;
+    // `process.emit` kills nothing. Only Node.js itself is known to pass the number with a real signal.
+    const isReal = number !== undefined || "deno" in process.versions || "bun" in process.versions;
     if (this.#wouldKill()) {
-      // `process.emit` kills nothing. Only Node.js itself is known to pass the number with a real signal.
-      const isReal = number !== undefined || "deno" in process.versions || "bun" in process.versions;
       if (isReal) this.events.fatal(this.#killer(process.kill.bind(process)));
       return;
     }
     this.#hasSurvived = true;
     this.#update();
-    this.#watchForRaise();
+    // A test that emits the signal may have a mock of `kill`, which must stay in place and would never end the grace.
+    if (isReal) this.#watchForRaise();
     this.events.survived();
   };
 
