@@ -68,6 +68,8 @@ impl Refusal {
 pub(super) struct Outcome {
     pub refused: Vec<Refusal>,
     pub conflicts: Vec<Conflict>,
+    /// The number of conflicting readings of other clients.
+    pub spooled_conflicts: usize,
     /// The error that ended the delivery early, and the items that were left.
     pub unsent: Option<(ClientError, Vec<Entry>)>,
 }
@@ -100,11 +102,16 @@ impl Outcome {
         }
         for ListedConflict { index, code } in receipt.conflicts {
             // A correction may have counted at an earlier attempt, and have been replaced since.
-            if let Some(Entry::Reading { reading, is_retry }) = batch.get(index)
-                && (code == "conflicting" || !(may_count || *is_retry))
-            {
-                let reading = (**reading).clone();
-                self.conflicts.push(Conflict { reading, code });
+            let is_certain = code == "conflicting";
+            match batch.get(index) {
+                Some(Entry::Reading { reading, is_retry })
+                    if is_certain || !(may_count || *is_retry) =>
+                {
+                    let reading = (**reading).clone();
+                    self.conflicts.push(Conflict { reading, code });
+                }
+                Some(Entry::Spooled(_)) if is_certain => self.spooled_conflicts += 1,
+                _ => {}
             }
         }
         Ok(())
@@ -128,26 +135,22 @@ pub(super) async fn deliver(transport: &Transport, action: Action, items: &[Entr
         while !rest.is_empty() {
             let (body, batch) = encode(&rest[..size.min(rest.len())]);
             let posted = post(transport, action, body, batch, &mut may_count).await;
-            let error = match posted.and_then(|it| outcome.note(batch, it, may_count)) {
-                Ok(()) => {
-                    (rest, refusals, may_count) = (&rest[batch.len()..], 0, false);
-                    continue;
-                }
-                Err(error) if error.asks_for_halves() && batch.len() > 1 => {
+            // A receipt that lacks items is no refusal of particular items.
+            let may_be_firewall = posted.as_ref().is_err_and(ClientError::is_foreign);
+            let Err(error) = posted.and_then(|it| outcome.note(batch, it, may_count)) else {
+                (rest, refusals, may_count) = (&rest[batch.len()..], 0, false);
+                continue;
+            };
+            let halves = match error {
+                _ if error.asks_for_halves() && batch.len() > 1 => {
                     size = batch.len() / 2;
                     continue;
                 }
-                Err(error) => error,
-            };
-            let halves = match error {
                 ClientError::Refused { status: 413, .. } => None,
-                ClientError::Refused { status: 403, .. } if !error.is_foreign() => {
+                ClientError::Refused { status: 403, .. } if !may_be_firewall => {
                     halve_tenants(batch)
                 }
-                _ if error.is_foreign()
-                    && refusals < REFUSALS_MAX
-                    && is_reached(transport).await =>
-                {
+                _ if may_be_firewall && refusals < REFUSALS_MAX && is_reached(transport).await => {
                     refusals += 1;
                     let (first, second) = batch.split_at(batch.len() / 2);
                     (batch.len() > 1).then(|| [second.to_vec(), first.to_vec()])
@@ -156,10 +159,10 @@ pub(super) async fn deliver(transport: &Transport, action: Action, items: &[Entr
                     // The other items have waited as long as those that were retried.
                     let later = groups.iter().rev().flatten();
                     let mut unsent = Vec::from_iter(rest.iter().chain(later).copied().cloned());
-                    for entry in &mut unsent[..batch.len()] {
-                        if let Entry::Reading { is_retry, .. } = entry {
-                            *is_retry |= may_count;
-                        }
+                    if may_count {
+                        unsent[..batch.len()]
+                            .iter_mut()
+                            .for_each(Entry::mark_as_retry);
                     }
                     outcome.unsent = Some((error, unsent));
                     return outcome;

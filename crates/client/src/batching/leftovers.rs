@@ -3,11 +3,11 @@
 //! Invariant: a file is deleted only after each of its items is acknowledged, is invalid, or is in
 //! another file. Leftovers never fail a call of this client.
 
+use std::io;
 use std::path::Path;
-use std::{fs, io};
 
 use super::delivery::{Action, deliver};
-use super::spool::{Shelf, Spool, take};
+use super::spool::{Shelf, Spool, Taken, take};
 use super::transport::Transport;
 use super::warnings::log;
 
@@ -49,15 +49,38 @@ async fn deliver_file(transport: &Transport, spool: &Spool, path: &Path) -> io::
             "{refused} item(s) of {folder} were refused, of which {kept} stay: {error}"
         ));
     }
-    if taken.damaged > 0 {
+    if outcome.spooled_conflicts > 0 {
+        let conflicts = outcome.spooled_conflicts;
         log(format_args!(
-            "skipped {} damaged record(s) in {folder}",
-            taken.damaged
+            "{conflicts} reading(s) of {folder} conflict with stored readings"
         ));
     }
-    fs::remove_file(taken.path).or_else(|error| match error.kind() {
-        io::ErrorKind::NotFound => Ok(()),
-        _ => Err(error),
-    })?;
-    Ok(true)
+    delete(&taken).map(|()| true)
+}
+
+/// Takes a tenant's items out of all files that no live client holds.
+pub(super) fn discard(spool: &Spool, tenant: &str) -> io::Result<()> {
+    for path in spool.files() {
+        let Some(taken) = take(&path)? else { continue };
+        let others = Vec::from_iter(taken.entries.iter().filter(|it| it.tenant() != tenant));
+        if others.len() < taken.entries.len() {
+            spool.write(taken.shelf, &others)?;
+            delete(&taken)?;
+        }
+    }
+    Ok(())
+}
+
+fn delete(taken: &Taken) -> io::Result<()> {
+    if taken.damaged > 0 {
+        let (damaged, path) = (taken.damaged, taken.path.display());
+        log(format_args!(
+            "skipped {damaged} damaged record(s) in {path}"
+        ));
+    }
+    match std::fs::remove_file(&taken.path) {
+        // Another client has taken the file meanwhile.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
 }

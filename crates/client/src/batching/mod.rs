@@ -39,8 +39,8 @@ use types::Entry;
 /// A client of one service, for use on Tokio. Clones share one queue.
 ///
 /// The client keeps its items through an outage of any length. When its runtime ends, it delivers
-/// for up to [`Options::retry_for`], and leaves the rest in a folder for the next client of the same
-/// URLs and key. A signal or [`std::process::exit`] ends no runtime, so drop the client or
+/// for up to [`Options::retry_for`], and leaves the rest in a folder for the next client of the
+/// same URLs and key. A signal or [`std::process::exit`] ends no runtime, so drop the client or
 /// [`flush`](Self::flush) first.
 ///
 /// ```
@@ -229,7 +229,7 @@ impl Client {
     ///
     /// # Errors
     /// The items that are kept in an outage; or else those that were refused since the last such
-    /// error, whichever clone added them; or else the conflicts. [`DeliveryError::kind`] tells which.
+    /// error, whichever clone added them; or else the conflicts. See [`DeliveryError::kind`].
     pub async fn flush(&self) -> Result<(), DeliveryError> {
         self.queue.flush().await
     }

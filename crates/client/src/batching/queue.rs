@@ -1,7 +1,7 @@
 //! The queue of pending items, and the calls that wait for its [sender](super::sender).
 //!
-//! Invariant: at most `max_pending` items are pending. An item leaves the queue only when the service
-//! has acknowledged or refused it.
+//! Invariant: at most `max_pending` items are pending. An item leaves the queue only when the
+//! service has acknowledged or refused it.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::delivery::{Outcome, Refusal};
-use super::leftovers::deliver_leftovers;
+use super::leftovers::{deliver_leftovers, discard};
 use super::sender::Sender;
 use super::spool::{Shelf, Spool};
 use super::transport::Transport;
@@ -53,6 +53,8 @@ pub(super) struct State {
     last_report: Option<DeliveryError>,
     /// The files of the default spool that have a copy of the pending items.
     copy: Vec<PathBuf>,
+    /// The value of `added`, and the number of pending items, when the copy was written.
+    copied: (u64, usize),
 }
 
 impl State {
@@ -67,11 +69,7 @@ impl State {
     /// Begins a round. The items of a round that was interrupted may count already.
     pub(super) fn take(&mut self) -> Arc<Vec<Entry>> {
         let mut all = Arc::unwrap_or_clone(mem::take(&mut self.in_flight));
-        for entry in &mut all {
-            if let Entry::Reading { is_retry, .. } = entry {
-                *is_retry = true;
-            }
-        }
+        all.iter_mut().for_each(Entry::mark_as_retry);
         all.append(&mut self.items);
         (self.in_flight, self.taken) = (Arc::new(all), self.added);
         (self.oldest, self.is_due) = (None, false);
@@ -156,6 +154,12 @@ impl Queue {
         Ok(None)
     }
 
+    /// Notes that the sender has ended with its runtime. A call that waits on another starts one.
+    pub(super) fn lose_sender(&self) {
+        self.state.lock().has_sender = false;
+        self.changed.notify_waiters();
+    }
+
     fn start_sender(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
         if state.pending() > 0 && !mem::replace(&mut state.has_sender, true) {
             // A runtime that is ending drops the sender at once, which locks the state.
@@ -203,6 +207,19 @@ impl Queue {
         tokio::join!(self.settled(), leftovers).0
     }
 
+    /// Drains the queue, and then takes a tenant's items out of the default spool.
+    pub(super) async fn drain_and_discard(
+        self: &Arc<Self>,
+        tenant: &str,
+    ) -> Result<(), ClientError> {
+        self.drain().await?;
+        discard(&self.spool, tenant).map_err(|error| {
+            ClientError::NoAnswer(format!(
+                "not sent, because the spool cannot be used: {error}"
+            ))
+        })
+    }
+
     /// The flush before a read, which leaves conflicts to [`Self::flush`].
     pub(super) async fn flush_for_read(self: &Arc<Self>) -> Result<(), DeliveryError> {
         let reports = self.state.lock().reports;
@@ -211,7 +228,12 @@ impl Queue {
 
     pub(super) async fn flush(self: &Arc<Self>) -> Result<(), DeliveryError> {
         let reports = self.state.lock().reports;
-        self.verdict(reports, self.drain().await)?;
+        let drained = self.drain().await;
+        if drained.is_err() {
+            // The caller may exit at this error. If the copy fails, the runtime's end reports that.
+            let _ = self.save();
+        }
+        self.verdict(reports, drained)?;
         match mem::take(&mut self.state.lock().conflicts) {
             conflicts if conflicts.is_empty() => Ok(()),
             conflicts => Err(DeliveryError::of_conflicts(conflicts)),
@@ -243,10 +265,8 @@ impl Queue {
     ) -> Result<(), ClientError> {
         let before = {
             let mut state = self.state.lock();
-            let before = state.failed_rounds;
             self.hurry(&mut state);
-            self.start_sender(state);
-            before
+            state.failed_rounds
         };
         let outage = |state: &State| {
             state
@@ -255,14 +275,22 @@ impl Queue {
                 .filter(|_| state.failed_rounds > before)
         };
         let is_hopeless = |state: &State| outage(state).is_some_and(|it| !it.is_retryable());
-        let early = self.until(|state| holds(state) || is_hopeless(state));
+        let early = self.send_until(|state| holds(state) || is_hopeless(state));
         let _ = timeout(self.transport.options.retry_for, early).await;
-        self.until(|state| holds(state) || outage(state).is_some())
+        self.send_until(|state| holds(state) || outage(state).is_some())
             .await;
         let state = self.state.lock();
         outage(&state)
             .filter(|_| !holds(&state))
             .map_or(Ok(()), Err)
+    }
+
+    /// Like [`Self::until`], and keeps a sender running meanwhile.
+    async fn send_until(self: &Arc<Self>, holds: impl Fn(&State) -> bool) {
+        while !holds(&self.state.lock()) {
+            self.start_sender(self.state.lock());
+            self.until(|state| holds(state) || !state.has_sender).await;
+        }
     }
 
     fn has_room(&self, state: &State) -> bool {
@@ -317,12 +345,13 @@ impl Queue {
     pub(super) fn save(&self) -> std::io::Result<Option<PathBuf>> {
         let mut state = self.state.lock();
         self.hurry(&mut state);
-        if state.pending() > 0 {
+        let now = (state.added, state.pending());
+        if state.pending() > 0 && now != state.copied {
             let files = self
                 .spool
                 .write(Shelf::Waiting, &Vec::from_iter(state.entries()))?;
             state.delete_copy();
-            state.copy = files;
+            (state.copy, state.copied) = (files, now);
         }
         Ok(state
             .copy

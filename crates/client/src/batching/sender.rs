@@ -80,7 +80,7 @@ impl Drop for Sender {
                 "cannot deliver after the runtime's end: {error}"
             )),
         }
-        self.queue.state.lock().has_sender = false;
+        self.queue.lose_sender();
         let (saved, pending) = (self.queue.save(), self.queue.state.lock().pending());
         match saved {
             Ok(None) => {}

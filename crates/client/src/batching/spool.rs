@@ -153,6 +153,7 @@ impl Spool {
 /// A file that was taken for delivery.
 pub(super) struct Taken {
     pub path: PathBuf,
+    pub shelf: Shelf,
     pub entries: Vec<Entry>,
     /// The number of records that are torn or damaged.
     pub damaged: usize,
@@ -161,7 +162,8 @@ pub(super) struct Taken {
 /// Reads a file, unless it is gone or a live client holds it. The file is renamed first, so that a
 /// writer appends its next record elsewhere.
 pub(super) fn take(path: &Path) -> io::Result<Option<Taken>> {
-    let taken = path.with_file_name(new_name(kind_of(path).unwrap_or(WAITING[0]), 0));
+    let kind = kind_of(path).unwrap_or(WAITING[0]);
+    let taken = path.with_file_name(new_name(kind, 0));
     let opened = File::open(path).and_then(|file| match file.try_lock_shared() {
         Err(fs::TryLockError::WouldBlock) => Ok(None),
         _ => fs::rename(path, &taken).and_then(|()| File::open(&taken).map(Some)),
@@ -177,6 +179,11 @@ pub(super) fn take(path: &Path) -> io::Result<Option<Taken>> {
     let entries = Vec::from_iter(lines.clone().filter_map(entry));
     Ok(Some(Taken {
         path: taken,
+        shelf: if REFUSED.contains(&kind) {
+            Shelf::Refused
+        } else {
+            Shelf::Waiting
+        },
         damaged: lines.count() - entries.len(),
         entries,
     }))

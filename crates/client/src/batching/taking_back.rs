@@ -97,7 +97,7 @@ impl Client {
     /// [`ClientError`]. After a retryable one the tenant may be erased in part: repeat the call.
     pub async fn erase(&self, tenant: &str) -> Result<(), ClientError> {
         let route = Route::erase(tenant)?;
-        self.queue.drain().await?;
+        self.queue.drain_and_discard(tenant).await?;
         let transport = &self.queue.transport;
         let (timeout, held) = (transport.options.timeout, transport.session.lock().held());
         let asked = transport.request(&route.target, |http, url| {
@@ -122,7 +122,7 @@ impl Client {
     /// [`ClientError`]; always in a cluster.
     pub async fn reopen(&self, tenant: &str) -> Result<bool, ClientError> {
         let route = Route::reopen(tenant)?;
-        self.queue.drain().await?;
+        self.queue.drain_and_discard(tenant).await?;
         let transport = &self.queue.transport;
         let timeout = transport.options.timeout.saturating_add(PURGE_TIMEOUT);
         let asked = transport.request(&route.target, |http, url| http.post(url).timeout(timeout));

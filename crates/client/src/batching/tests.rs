@@ -15,20 +15,31 @@ use crate::Reading;
 use headcount_testkit::node::{Node, free_address};
 use headcount_testkit::wait::until;
 
+fn spool(node: &Node, home: &Path) -> Spool {
+    Spool::below(Some(home.to_owned()), home, &[node.url().to_owned()], None)
+}
+
 /// A client that gives up a request at once, and has its default spool below `home`.
 fn client(node: &Node, home: &Path, max_pending: usize) -> Client {
     let urls = vec![node.url().to_owned()];
-    let spool = Spool::below(Some(home.to_owned()), home, &urls, None);
     let options = Options {
         retry_for: Duration::ZERO,
         max_age: Duration::from_secs(3_600),
         max_pending,
         ..Options::default()
     };
-    Client::over(Transport::new(urls, options).expect("a URL"), spool)
+    Client::over(
+        Transport::new(urls, options).expect("a URL"),
+        spool(node, home),
+    )
 }
 
-/// A node that keeps its URL at a restart.
+fn restart(node: &mut Node) {
+    let address = node.url().trim_start_matches("http://").to_owned();
+    node.kill_and_restart(&["--listen", &address]);
+}
+
+/// Listens outside the range of ephemeral ports, so that nobody takes its port during an outage.
 fn start() -> Node {
     Node::start(&["--listen", &free_address().to_string()])
 }
@@ -77,8 +88,13 @@ async fn an_outage_loses_nothing_and_a_full_queue_refuses_only_the_new_item() {
         (DeliveryErrorKind::Returned, vec![&"bob".to_owned()])
     );
     assert!(client.erase("acme").await.is_err());
+    assert_eq!(
+        spool(&node, home.path()).files().len(),
+        2,
+        "a failed flush leaves a copy"
+    );
 
-    node.restart();
+    restart(&mut node);
     let is_empty = async || match client.queue.state.lock().pending() {
         0 => Ok(()),
         pending => Err(pending),
@@ -93,9 +109,7 @@ fn the_end_of_the_runtime_delivers_even_for_a_client_that_is_never_dropped() {
     let client = client(&node, home.path(), 10);
     runtime().block_on(add_all(&client));
     runtime().block_on(assert_counted(&client));
-    let urls = [node.url().to_owned()];
-    let spool = Spool::below(Some(home.path().to_owned()), home.path(), &urls, None);
-    assert!(spool.files().is_empty());
+    assert!(spool(&node, home.path()).files().is_empty());
 }
 
 #[test]
@@ -113,7 +127,7 @@ fn the_next_client_delivers_what_was_left_in_an_outage() {
         drop(first);
         let _frozen = exits.then_some(frozen);
 
-        node.restart();
+        restart(&mut node);
         let next = client(&node, home.path(), 10);
         runtime().block_on(async {
             next.flush().await.expect("nothing of its own");

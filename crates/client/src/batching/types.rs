@@ -100,8 +100,8 @@ pub struct Failure {
     pub error: ClientError,
 }
 
-/// A reading that the service has accepted, but that does not count as it was meant. Adding it again
-/// changes nothing: send a greater revision, or new usage under a new id.
+/// A reading that the service has accepted, but that does not count as it was meant. Adding it
+/// again changes nothing: send a greater revision, or new usage under a new id.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Conflict {
@@ -171,6 +171,13 @@ impl Entry {
     pub(super) fn of_reading(reading: Reading) -> Self {
         let (reading, is_retry) = (Box::new(reading), false);
         Self::Reading { reading, is_retry }
+    }
+
+    /// Notes that an attempt may have stored the entry.
+    pub(super) fn mark_as_retry(&mut self) {
+        if let Self::Reading { is_retry, .. } = self {
+            *is_retry = true;
+        }
     }
 
     pub(super) fn tenant(&self) -> &str {
