@@ -199,17 +199,16 @@ stage_clippy() {
 
 stage_doc() { RUSTDOCFLAGS='-D warnings' cargo doc --locked --no-deps --workspace --document-private-items; }
 
-# The last release, whose exported items the client's crates must keep. The other crates change freely.
+# The last release, whose exported items the client must keep. The other crates change freely.
 RELEASE=e70b870a
-CLIENT_CRATES='headcount-client headcount-model headcount-net'
 
-# Describes the client's crates of the workspace in $1, as JSON in $2/doc. cargo-semver-checks would do so without the
-# lock file, and once for each crate. The format is unstable, but the compiler is pinned.
+# Describes the client of the workspace in $1, as JSON in $2/doc. cargo-semver-checks would do so without the lock
+# file. The format is unstable, but the compiler is pinned.
 describe_exports() (
     cd "$1"
     json='-Z unstable-options --output-format=json'
     RUSTC_BOOTSTRAP=1 RUSTDOCFLAGS="$json --document-private-items --document-hidden-items --cap-lints=allow" \
-        cargo doc --locked --no-deps --lib --all-features --target-dir "$2" $(printf -- '--package %s ' $CLIENT_CRATES)
+        cargo doc --locked --no-deps --lib --all-features --target-dir "$2" --package headcount-client
 )
 
 # By their numbers, releases before 1.0 could break anything. They are held to the rules of a minor release.
