@@ -76,8 +76,8 @@ spec:
             timeoutSeconds: 2
           # docs/operating/kubernetes.md derives the memory.
           resources:
-            requests: {cpu: 500m, memory: 1024Mi}
-            limits: {memory: 1024Mi}
+            requests: {cpu: 500m, memory: 1280Mi}
+            limits: {memory: 1280Mi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

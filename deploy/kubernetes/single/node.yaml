@@ -59,8 +59,8 @@ spec:
             timeoutSeconds: 2
           # docs/operating/kubernetes.md derives the memory.
           resources:
-            requests: {cpu: "1", memory: 3072Mi}
-            limits: {memory: 3072Mi}
+            requests: {cpu: "1", memory: 3584Mi}
+            limits: {memory: 3584Mi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
