@@ -330,7 +330,7 @@ tests:
               description: "headcount status has the tenants and the remedy. Fix the sender, then post the items again."
   - interval: 1m
     input_series:
-      - series: 'headcount_items_flagged_total{instance="a",outcome="warned",reason="ticks"}'
+      - series: 'headcount_items_flagged_total{instance="a",outcome="warned",reason="ignored-time"}'
         values: '0+5x60'
       - series: 'headcount_posts_unread_total{instance="a",reason="too-large"}'
         values: '0+5x60'

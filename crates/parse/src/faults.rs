@@ -33,9 +33,8 @@ const INEXACT: &str = "must not be a number with a fraction or an exponent: writ
                        the integer, or put it in quotes";
 
 /// What is wrong with a field that would be ignored, so that its item would be dated at arrival.
-const OTHER_TIME: &str = "looks like the time, but only the field time is read. Call it time, or \
-                          name it with time_field= in the URL. If it means something else, send \
-                          time too";
+const OTHER_TIME: &str = "looks like the time, but only the field time is read. Send time, or name \
+                          this field with time_field= in the URL, unless it is in a CloudEvent";
 
 /// What is wrong with a time that would be read as Unix nanoseconds, in 1989 or 1990.
 const TICKS: &str = "looks like .NET's ticks: send RFC 3339, as ToString(\"o\") writes it, or a \

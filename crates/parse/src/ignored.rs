@@ -1,7 +1,7 @@
 //! Recognises ignored fields that are probably meant as a time, an amount or part of a reading.
 //!
-//! Invariant: these heuristics only cause warnings and errors. No item is ever counted, or dated, by
-//! a field that they find.
+//! Invariant: these heuristics only cause warnings and errors. No item is ever counted, or dated,
+//! by a field that they find.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -14,7 +14,14 @@ use headcount_calendar::{TimeError, looks_like_ticks, parse_time, parse_unix};
 const TIME_NAMES: [&str; 3] = ["time", "timestamp", "ts"];
 
 /// Other words in names of times, as in `createdAt` and `event_date`.
-const TIME_WORDS: [&str; 12] = [
+const TIME_WORDS: [&str; 19] = [
+    "dt",
+    "asctime",
+    "start",
+    "starttime",
+    "endtime",
+    "createdat",
+    "occurred",
     "stamp",
     "when",
     "isodate",
@@ -31,10 +38,13 @@ const TIME_WORDS: [&str; 12] = [
 
 /// Words that, beside a time word, still name the time of the record itself, as in `occurred_at`
 /// and `timeUnixNano`. Any other word may name the time of something else, as in `signup_date`.
-const OWN_TIME_WORDS: &str = "event log record request usage start end occurred happened logged \
+const OWN_TIME_WORDS: &str = "event log record request usage period end creation happened logged \
     generated recorded received sent emitted observed collected measured reported inserted updated \
-    started ended finished completed used on unix iso utc local s sec seconds ms millis us \
-    micros ns nano nanos";
+    processed published started ended finished completed used on unix iso utc local s sec seconds \
+    ms millis us micros ns nano nanos";
+
+/// Names of objects whose fields belong to the record itself.
+const ENVELOPES: [&str; 4] = ["event", "data", "meta", "metadata"];
 
 /// Substrings of field names whose times are not event times.
 const OTHER_TIMES: [&str; 3] = ["birth", "dob", "expir"];
@@ -109,8 +119,9 @@ impl<'a> Ignored<'a> {
         if is_reading_field(&name, json) {
             let suspects = self.0.get_or_insert_default();
             // Prefer `values`, whose loss matters most.
-            if suspects.reading.is_none() || name == "values" {
-                suspects.has_values |= name == "values" && has_number(json);
+            let is_values = name.eq_ignore_ascii_case("values");
+            if suspects.reading.is_none() || is_values {
+                suspects.has_values |= is_values && has_number(json);
                 let (name, sign) = (name.clone(), Sign::Name);
                 suspects.reading = Some(Suspect { name, sign });
             }
@@ -122,14 +133,15 @@ impl<'a> Ignored<'a> {
         let kind = |name: &str, json: &str, sign_of: &dyn Fn(&str) -> Sign| {
             let text = scalar(json)?;
             let sign = sign_of(name);
-            match is_time(name, sign, &text) {
-                true => Some((true, sign)),
-                false => is_amount(name, &text).then_some((false, Sign::Word)),
+            if is_time(name, sign, &text) {
+                return Some((true, sign));
             }
+            is_amount(name, &text).then_some((false, Sign::Word))
         };
         let nested_sign = |inner: &str| match (time_sign(&name), time_sign(inner)) {
             // Such as `timestamp.seconds` and `meta.ts`, but not `user.created_at`.
             (Sign::Words | Sign::Name, _) | (_, Sign::Name) => Sign::Words,
+            (_, inner) if is_among(&name, &ENVELOPES) => inner,
             (_, inner) => inner.min(Sign::Word),
         };
         each_member(json, |inner, json| {
@@ -157,13 +169,11 @@ impl<'a> Ignored<'a> {
 
 /// Whether a field suggests that its item is a reading. `dimensions` and `revision` must have the
 /// type that a reading requires, because other records use these names for sizes and commit hashes.
-fn is_reading_field(name: &str, json: &str) -> bool {
-    match name {
-        "values" => json != "null",
-        "dimensions" => json.starts_with('{'),
-        "revision" => json.trim_matches('"').parse::<u64>().is_ok(),
-        _ => false,
-    }
+pub(crate) fn is_reading_field(name: &str, json: &str) -> bool {
+    let is = |field| name.eq_ignore_ascii_case(field);
+    (is("values") && json != "null")
+        || (is("dimensions") && json.starts_with('{'))
+        || (is("revision") && json.trim_matches('"').parse::<u64>().is_ok())
 }
 
 /// The text of a string or a number.

@@ -1,6 +1,6 @@
 //! Parses items: an id and a tenant.
 //!
-//! Invariant: all other fields are ignored, except for the amounts of a reading, which are an error.
+//! Invariant: all other fields are ignored, but the amounts of a reading are an error.
 
 use serde::de::MapAccess;
 use serde_json::value::RawValue;

@@ -30,6 +30,7 @@ mod options;
 mod outcome;
 mod path;
 mod plain;
+mod posted;
 mod reading;
 #[cfg(test)]
 mod reading_tests;
@@ -56,8 +57,8 @@ pub use crate::json::Written;
 pub use crate::options::{Dated, Format, Invalid, Layout, PATH_CHARS_MAX, Rules, Timing};
 pub use crate::outcome::{ERASED, INVALID_ITEMS_MAX, ItemError, Items, ParseError};
 pub use crate::path::{IsAlike, value_at};
+pub use crate::posted::{PostedReading, Rival};
 pub use crate::reading::embedded::{EmbeddedReading, ValidReading};
-pub use crate::reading::posted::{PostedReading, Rival};
 pub use crate::reading::{Mapping, ReadingRules};
 
 /// Parses a JSON body: one item, or an array of at most `items_max` items.

@@ -5,7 +5,7 @@
 use serde::Serialize;
 use thiserror::Error;
 
-use crate::reading::posted::PostedReading;
+use crate::posted::PostedReading;
 use headcount_model::GroupedItems;
 use headcount_model::plural::counted;
 

@@ -4,7 +4,6 @@
 //! fields, an unknown field is an error: it may be a typo for a field that should have counted.
 
 pub(crate) mod embedded;
-pub(crate) mod posted;
 
 use std::borrow::Cow;
 
@@ -12,17 +11,17 @@ use serde::de::MapAccess;
 use serde_json::value::RawValue;
 use smallvec::SmallVec;
 
-use self::posted::{PostedReading, find_rivals};
 use crate::cloud_event::{Attributes, CloudEventShape};
 use crate::collector::Shape;
 use crate::event::{Clock, OTHER_TYPE};
 use crate::faults::{Faults, ItemLocation, MISSING, REPEATED, UNPAIRED, shortened};
-use crate::ignored::{Ignored, Sign, Suspect};
+use crate::ignored::{Ignored, Sign, Suspect, is_reading_field};
 use crate::item::checked_id;
 use crate::json::{Field, Written, each_member, field_of_json, next_name};
 use crate::named::{checked_tenant, tenant_of};
 use crate::path::Search;
 use crate::plain::Scanner;
+use crate::posted::{PostedReading, find_rivals};
 use crate::zoned::without_zone;
 use crate::{Items, Layout, Reason};
 use headcount_calendar::parse_time_us;
@@ -59,6 +58,12 @@ impl Mapping {
     /// The names and paths of the values, then of the dimensions.
     pub fn paths(&self) -> impl Iterator<Item = &(String, String)> {
         self.values.iter().chain(self.dimensions.iter().flatten())
+    }
+
+    /// Whether `name`, in any case, is an optional field that no parameter has replaced.
+    fn reads_usual(&self, name: &str) -> bool {
+        (self.dimensions.is_none() && name.eq_ignore_ascii_case("dimensions"))
+            || (self.revision_field.is_none() && name.eq_ignore_ascii_case("revision"))
     }
 }
 
@@ -103,7 +108,7 @@ pub(crate) struct ReadingFields<'a> {
     has_specversion: bool,
     /// The first unknown field.
     unknown: Option<Cow<'a, str>>,
-    /// An object that is called `dimensions`, but not in lower case.
+    /// A field that would be read as `dimensions` or `revision`, if its name were in lower case.
     other_case: Option<Cow<'a, str>>,
     ignored: Ignored<'a>,
 }
@@ -428,7 +433,7 @@ impl Shape for ReadingShape<'_> {
             if layout.time_field.is_none() && time.found == Written::Missing {
                 fields.ignored.note_time(name.clone(), json.get());
             }
-            if name.eq_ignore_ascii_case("dimensions") && json.get().starts_with('{') {
+            if mapping.reads_usual(&name) && is_reading_field(&name, json.get()) {
                 fields.other_case = Some(name.clone());
             }
             fields.unknown.get_or_insert(name);
@@ -481,8 +486,7 @@ impl Shape for ReadingShape<'_> {
             return;
         };
         let unknown = fields.unknown.as_ref().filter(|_| self.rules.is_strict());
-        let reads_dimensions = self.rules.mapping.dimensions.is_none();
-        if let Some(name) = unknown.or(fields.other_case.as_ref().filter(|_| reads_dimensions)) {
+        if let Some(name) = unknown.or(fields.other_case.as_ref()) {
             let is_other_case = FIELDS.iter().any(|field| field.eq_ignore_ascii_case(name));
             let why = if is_other_case { OTHER_CASE } else { UNKNOWN };
             return faults.of_reading(place, &[shortened(name)], &why);

@@ -46,6 +46,8 @@ async fn a_response_names_conflicts_but_no_retries_and_no_sweeps() {
         // Corrections in their order, and the retry of that post.
         (&[("z", 9, "n", 1), ("z", 10, "n", 2), ("z", 9, "n", 1)], ""),
         (&[("z", 9, "n", 1), ("z", 10, "n", 2)], ""),
+        // A greater revision in another meter replaces nothing.
+        (&[("z", 5, "n", 1), ("z", 11, "m", 2)], "0 outranked"),
         // A settlement and a correction share a batch.
         (
             &[("w", 2, "n", 700), ("w", 1, "n", 70), ("w", 1, "m", 1)],
@@ -75,12 +77,12 @@ async fn a_response_names_conflicts_but_no_retries_and_no_sweeps() {
         }
         let expected = [
             "warned conflicting a 1",
-            "warned outranked a 2",
+            "warned outranked a 3",
             "warned voided a 1",
         ];
         assert_eq!(flagged(&node, "").await, expected);
         let metrics = node.get("/metrics").await.text;
-        assert!(metrics.contains("\nheadcount_readings_outranked_total 3\n"));
+        assert!(metrics.contains("\nheadcount_readings_outranked_total 4\n"));
     }
 }
 

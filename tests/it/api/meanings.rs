@@ -55,7 +55,9 @@ async fn an_item_is_not_dated_today_if_another_field_has_its_time() {
         ("event_time", json!("01/May/2025:12:00:00 +0000")),
         ("timeUnixNano", json!("1746100800000000000")),
         ("date", json!("2025-05-01")),
+        ("asctime", json!("2025-05-01 12:00:00,123")),
         ("meta", json!({"ts": NOON})),
+        ("data", json!({"processed_at": NOON})),
         ("timestamp", json!({"seconds": 1_746_100_800})),
     ] {
         for target in targets {
@@ -111,6 +113,8 @@ async fn a_reading_does_not_lose_its_amounts_at_another_route() {
     for target in ["/items", "/events", "/events?tenant=a", "/voids"] {
         assert_refused(&node, target, &reading, "/readings").await;
     }
+    let other_case = item(json!({"Values": {"tokens": 900}}));
+    assert_refused(&node, "/events", &other_case, "/readings").await;
     assert_eq!(node.count("a").await, 0);
     for target in ["/events?id_field=id", "/readings", "/readings/voids"] {
         assert_accepted(&node, target, &reading).await;
@@ -124,7 +128,11 @@ async fn a_reading_does_not_lose_its_amounts_at_another_route() {
 #[tokio::test]
 async fn named_values_keep_their_dimensions() {
     let node = Node::start(&[]);
-    let reading = |tokens: u64, name: &str, dimensions: Value| json!({"tenant": "a", "id": tokens, "tokens": tokens, name: dimensions});
+    let reading = |tokens: u64, name: &str, field: Value| {
+        json!({
+            "tenant": "a", "id": tokens, "tokens": tokens, name: field,
+        })
+    };
     let (target, large) = ("/readings?values=tokens", json!({"model": "large"}));
     assert_accepted(&node, target, &reading(1, "dimensions", large.clone())).await;
     assert_accepted(&node, target, &reading(2, "dimensions", json!(1536))).await;
@@ -134,6 +142,13 @@ async fn named_values_keep_their_dimensions() {
         &node,
         target,
         &reading(8, "Dimensions", large),
+        "lower case",
+    )
+    .await;
+    assert_refused(
+        &node,
+        target,
+        &reading(8, "Revision", json!(2)),
         "lower case",
     )
     .await;
@@ -225,6 +240,14 @@ async fn a_shipper_loses_only_the_lines_of_a_forbidden_tenant() {
         );
         assert_eq!(answer["accepted"], 1);
     }
+    let all_forbidden = post(
+        &node,
+        &key,
+        "/events?partial=true&tenant=b",
+        &json!({"id": 1}),
+    )
+    .await;
+    all_forbidden.assert_problem(403, "forbidden");
     let tenants = node.request(Method::GET, "/tenants").bearer_auth(&admin);
     let tenants = ApiResponse::of(tenants).await.json;
     assert_eq!(tenants["tenants"], json!([{"tenant": "a", "count": 1}]));

@@ -26,24 +26,39 @@ pub(super) fn conflicts_of<'b>(
 ) -> Vec<(Conflict, &'b str)> {
     let all = misses.iter().map(|(_, missed)| missed);
     let all = Vec::from_iter(all.filter_map(|missed| Some((missed.conflict()?, missed))));
-    let id = |missed: &'b MissedReading| (missed.group.tenant().as_str(), missed.hash);
+    // For each id with a loser: the batch's greatest revision in each meter. A void has no meter.
     let losers = all.iter().filter(|(it, _)| *it != Conflict::Conflicting);
-    let mut greatest = HashMap::<_, u64>::from_iter(losers.map(|(_, missed)| (id(missed), 0)));
-    let revision = |group: &GroupName| group.parts().map_or(u64::MAX, |parts| parts.revision);
-    let groups = batch.tenants().iter().take_while(|_| !greatest.is_empty());
-    let readings = Vec::from_iter(groups.filter(|group| group.kind() == GroupKind::Readings));
-    for group in readings {
+    let ids = losers.map(|(_, missed)| (missed.group.tenant().as_str(), missed.hash));
+    let mut greatest = HashMap::<_, HashMap<_, u64>>::from_iter(ids.map(|id| (id, HashMap::new())));
+    let groups = batch.tenants().iter();
+    for group in groups.filter(|group| group.kind() == GroupKind::Readings) {
         for hash in &group.hashes {
-            if let Some(greatest) = greatest.get_mut(&(group.tenant.tenant().as_str(), *hash)) {
-                *greatest = revision(&group.tenant).max(*greatest);
+            if let Some(of_id) = greatest.get_mut(&(group.tenant.tenant().as_str(), *hash)) {
+                for (meter, revision) in revisions(&group.tenant) {
+                    let known = of_id.entry(meter).or_default();
+                    *known = revision.max(*known);
+                }
             }
         }
     }
-    let is_last = |missed| greatest.get(&id(missed)) == Some(&revision(&missed.group));
+    let has_rival = |missed: &'b MissedReading| {
+        let of_id = &greatest[&(missed.group.tenant().as_str(), missed.hash)];
+        let is_beaten = |(meter, revision)| of_id.get(&meter).is_some_and(|it| *it > revision);
+        of_id.contains_key(&None) || revisions(&missed.group).any(is_beaten)
+    };
     let kept = all.into_iter();
-    kept.filter(|(conflict, missed)| *conflict == Conflict::Conflicting || is_last(missed))
+    kept.filter(|(conflict, missed)| *conflict == Conflict::Conflicting || !has_rival(missed))
         .map(|(conflict, missed)| (conflict, missed.group.tenant().as_str()))
         .collect()
+}
+
+/// The meters of a group of readings, each with the revision; for voids, one entry without a meter.
+fn revisions(group: &GroupName) -> impl Iterator<Item = (Option<&str>, u64)> {
+    let parts = group.parts();
+    let meters = parts.into_iter().flat_map(|parts| {
+        (parts.value_texts()).map(move |(meter, _)| (Some(meter), parts.revision))
+    });
+    meters.chain(parts.is_none().then_some((None, 0)))
 }
 
 /// The number of readings and the time of the last one, by kind and tenant.

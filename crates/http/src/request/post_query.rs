@@ -26,6 +26,11 @@ impl PostQuery {
         self.layout.is_some() || self.mapping.is_some()
     }
 
+    /// Whether the URL names the tenant of all items.
+    pub(crate) fn names_tenant(&self) -> bool {
+        (self.layout.as_ref()).is_some_and(|layout| layout.tenant.is_some())
+    }
+
     /// Parses the query of a post whose route takes the parameters `accepted`.
     pub(crate) fn parse(raw: &str, accepted: &[&Param]) -> Result<Self, Problem> {
         if raw.is_empty() {

@@ -282,10 +282,10 @@ impl Versions {
             let is_same =
                 || known.value(meter) == Some(value) && known.dimensions().eq(sent.dimensions());
             if known.revision > sent.revision {
-                return Some(Miss::Outranked);
+                found = Some(Miss::Outranked);
             } else if known.revision == sent.revision && known.time_ms >= horizon.ms() && !is_same()
             {
-                found = Some(Miss::Conflicting);
+                return Some(Miss::Conflicting);
             }
         }
         found

@@ -28,7 +28,7 @@ use headcount_model::{
     BYTE_ORDER_MARK, CheckedTenant, Grouper, ITEM_ID_CHARS_MAX, NameError, Quarter, check_item_id,
 };
 
-/// The attributes that are read. All others are ignored, and so is the data.
+/// The attributes that are read. No others count, and neither does the data.
 #[derive(Debug, Clone, Copy)]
 enum Name {
     Specversion,

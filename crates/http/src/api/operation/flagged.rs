@@ -44,9 +44,10 @@ pub(crate) async fn get_flagged(
     grant: Grant,
 ) -> Result<Whole, Problem> {
     let viewer = Viewer(grant.key());
-    let counters = match viewer.sees_others() {
-        true => app.coordinator.counters().await,
-        false => Vec::new(),
+    let counters = if viewer.sees_others() {
+        app.coordinator.counters().await
+    } else {
+        Vec::new()
     };
     let flagged = app.flagged.rows(viewer, &counters);
     app.large_answer(&grant, &FlaggedAnswer { flagged })

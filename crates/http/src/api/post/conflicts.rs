@@ -1,7 +1,7 @@
 //! Finds the readings of a post that do not count as their sender meant, by their indexes.
 //!
-//! Invariant: a correction is no conflict if the sender has replaced it later in the same post. So a
-//! retry of a whole post reports no correction that the first attempt did not report.
+//! Invariant: a correction is no conflict if the sender has replaced it later in the same post. So
+//! a retry of a whole post reports no correction that the first attempt did not report.
 
 use std::collections::HashMap;
 

@@ -90,7 +90,7 @@ pub(crate) struct Accepted {
     /// The first 1,000 readings that do not count as they were meant. Treat them as errors, but do
     /// not post them again: send a greater revision. A retry of a correction is listed too if a
     /// greater revision has arrived meanwhile. Absent if there are none, and whenever `conflicting`
-    /// is absent; `GET /flagged` has them in any case.
+    /// is absent; see `GET /flagged` then.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     conflicts: Vec<ReadingConflict>,
@@ -298,14 +298,23 @@ impl<'a> Post<'a> {
         let query = PostQuery::parse(query, self.posted.params())?;
         // Reject a rate-limited key before spending time on parsing.
         self.grant.take_items(0)?;
+        // If the URL's own tenant is forbidden, the key is wrong: the sender must keep its items.
+        let may_leave_out = !self.posted.voids() && !query.names_tenant();
+        let (partial, names_fields) = (query.partial, query.names_fields());
+        let declared = declared(self.posted, query, self.app.dates_items, headers)?;
+        let is_cloud_event_batch =
+            matches!(declared, Some((Content::Dated(Dated::CloudEventBatch), _)));
         let head = Head {
-            left_out: match (query.partial, query.names_fields() && !self.posted.voids()) {
+            left_out: match (
+                partial,
+                may_leave_out && (names_fields || is_cloud_event_batch),
+            ) {
                 (false, _) => LeftOut::Nothing,
                 (true, false) => LeftOut::Invalid,
                 (true, true) => LeftOut::InvalidAndForbidden,
             },
             earlier: HeldTokens::of(headers),
-            declared: declared(self.posted, query, self.app.dates_items, headers)?,
+            declared,
         };
         if self.posted.needs_clock(self.app.dates_items) {
             clock::check()?;

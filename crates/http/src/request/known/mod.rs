@@ -61,7 +61,7 @@ parameters! {
     #[doc = "If `true`, the valid items of the body are accepted, and `errors` in the response \
         lists all other items. A line of NDJSON that is not JSON is one of those. A JSON document \
         with a syntax error is rejected as a whole. A tenant that the API key is not for gets 403, \
-        unless another parameter is given: then only its items are left out."]
+        unless the URL names a field and no `tenant`: then only its items are left out."]
     PARTIAL = Param::new("partial", bool::schema);
     #[doc = "If `true`, the valid events of the body are accepted, and `errors` in the response \
         lists all others, as for `POST /items`."]

@@ -31,7 +31,7 @@ pub enum Rival {
 }
 
 /// Sets the rival of each of `corrections`, which are in the order of their body.
-pub(super) fn find_rivals(mut corrections: Vec<&mut PostedReading>) {
+pub(crate) fn find_rivals(mut corrections: Vec<&mut PostedReading>) {
     corrections.sort_by_key(|reading| reading.hash);
     for of_id in corrections.chunk_by_mut(|one, next| one.hash == next.hash) {
         if of_id.len() > 1 {
