@@ -191,7 +191,7 @@ class Kubelet:
         # The scheduler would put all pods on the large host if nothing kept them apart.
         for name, cores in [("large", 1000), ("small-1", 2), ("small-2", 2)]:
             metadata = {"name": name, "labels": {"kubernetes.io/hostname": name}}
-            capacity = {"cpu": str(cores), "memory": f"{2 * cores}Gi", "pods": "100"}
+            capacity = {"cpu": str(cores), "memory": f"{3 * cores}Gi", "pods": "100"}
             api.request("POST", "nodes", {"metadata": metadata, "status": {"capacity": capacity}})
 
     def endpoints(self, service: Any) -> list[Pod]:

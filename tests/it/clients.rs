@@ -53,7 +53,7 @@ fn curl_and_wget_get_refusals_of_large_bodies() {
     let body = dir.path().join("body");
     std::fs::write(
         &body,
-        [b"[".as_slice(), &vec![b' '; 9 << 20], b"]"].concat(),
+        [b"[".as_slice(), &vec![b' '; 11 << 20], b"]"].concat(),
     )
     .expect("written");
     let (url, data) = (
@@ -176,7 +176,7 @@ async fn refusals_pass_through_nginx_however_it_buffers() {
         })
         .await;
         for _ in 0..5 {
-            let large = vec![b' '; 9 << 20];
+            let large = vec![b' '; 11 << 20];
             let post = http
                 .post(format!("{url}/items"))
                 .header("Content-Type", "application/json");

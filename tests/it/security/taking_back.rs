@@ -121,9 +121,6 @@ async fn an_invalid_item_does_not_tell_whether_a_foreign_tenant_is_erased() {
     };
     let responses = async || {
         let time = "2025-05-14T09:00:00Z";
-        let body = json!([("us-1", "1"), ("eu-1", "")].map(|(tenant, id)| {
-            json!({"tenant": tenant, "id": id, "time": time, "values": {"n": 1}})
-        }));
         let mut texts = Vec::new();
         for path in [
             "/items",
@@ -132,6 +129,10 @@ async fn an_invalid_item_does_not_tell_whether_a_foreign_tenant_is_erased() {
             "/voids",
             "/readings/voids",
         ] {
+            let values = path.starts_with("/readings").then(|| json!({"n": 1}));
+            let body = json!([("us-1", "1"), ("eu-1", "")].map(|(tenant, id)| {
+                json!({"tenant": tenant, "id": id, "time": time, "values": values})
+            }));
             let request = node.request(Method::POST, &format!("{path}?partial=true"));
             let text = ApiResponse::of(request.bearer_auth(&us).json(&body))
                 .await
