@@ -221,6 +221,7 @@ async fn a_shipper_loses_only_the_lines_of_a_forbidden_tenant() {
         "/events?id_field=id",
         "/events?partial=true",
         "/voids?partial=true&id_field=id",
+        "/events?partial=true&tenant=b",
     ] {
         post(&node, &key, target, &lines)
             .await
@@ -240,14 +241,6 @@ async fn a_shipper_loses_only_the_lines_of_a_forbidden_tenant() {
         );
         assert_eq!(answer["accepted"], 1);
     }
-    let all_forbidden = post(
-        &node,
-        &key,
-        "/events?partial=true&tenant=b",
-        &json!({"id": 1}),
-    )
-    .await;
-    all_forbidden.assert_problem(403, "forbidden");
     let tenants = node.request(Method::GET, "/tenants").bearer_auth(&admin);
     let tenants = ApiResponse::of(tenants).await.json;
     assert_eq!(tenants["tenants"], json!([{"tenant": "a", "count": 1}]));
