@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use headcount_model::{ItemHash, TenantName, check_item_id};
-use headcount_parse::parse_json;
+use headcount_parse::{ParseError, parse_json};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
@@ -83,5 +83,12 @@ pub(crate) fn run(body: &[u8]) {
     let Ok(once) = serde_json::to_vec(&value) else {
         return;
     };
-    assert_eq!(parsed(&once), expected(&once));
+    match parse_json(&once, ITEMS_MAX) {
+        // An item with the amounts of a reading is refused.
+        Err(ParseError::Invalid(errors))
+            if errors
+                .iter()
+                .any(|error| error.pointer.ends_with("/values")) => {}
+        _ => assert_eq!(parsed(&once), expected(&once)),
+    }
 }
