@@ -335,7 +335,7 @@ def deletions(tenant: Tenant) -> Iterator[Request]:
         yield request(route, tenant=TENANT, id=tenant.ids[0])
     for route, items in ("POST /voids", tenant.events), ("POST /readings/voids", tenant.readings):
         yield from posts(route, "", [{"tenant": it["tenant"], "id": it["id"]} for it in items])
-    yield request("POST /expire", before=instant(tenant.buckets // 2))
+    yield request("POST /expire", before=instant(tenant.buckets // 2), force="true")
     yield request("GET /expire")
     yield request("DELETE /tenants/growing")
     yield request("DELETE /tenants/{tenant}", tenant=TENANT)

@@ -67,7 +67,7 @@ pub fn changes() -> Vec<Change> {
         // No reading is that old, so only the horizon itself differs.
         GroupKind::Horizon => vec![post(
             "an expiry",
-            "/expire?before=2025-05-01T00:00:00Z",
+            "/expire?before=2025-05-01T00:00:00Z&force=true",
             Value::Null,
         )],
         GroupKind::Mark => vec![

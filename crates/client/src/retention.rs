@@ -44,8 +44,8 @@ impl PublicClient {
     /// Permanently expires all tenants' readings dated before `before`: a time with an offset, or a
     /// date in the zone `tz`. Returns the resulting horizon, which never falls.
     ///
-    /// Unlike `headcount expire`, this checks neither the amounts nor prepaid balances. The data
-    /// stays on disk until a [purge](Self::begin_readings_purge).
+    /// The service refuses with 409 if a balance would be lost; `headcount expire --carry` keeps
+    /// balances. The data stays on disk until a [purge](Self::begin_readings_purge).
     ///
     /// # Errors
     /// [`ClientError`]. After a retryable error the horizon may have risen: repeat the call.
@@ -54,7 +54,20 @@ impl PublicClient {
             .await
     }
 
-    /// Returns the horizon that [`Self::expire`] would result in, and changes nothing.
+    /// Like [`Self::expire`], but also if prepaid balances or carried debts are lost.
+    ///
+    /// # Errors
+    /// As for [`Self::expire`].
+    pub async fn force_expiry(
+        &self,
+        before: &str,
+        tz: Option<&str>,
+    ) -> Result<String, ClientError> {
+        self.post_forced(&[("before", Some(before)), ("tz", tz)])
+            .await
+    }
+
+    /// Returns the horizon that [`Self::force_expiry`] would result in, and changes nothing.
     ///
     /// # Errors
     /// [`ClientError`]; also if the service would refuse the key or the date.
@@ -68,7 +81,16 @@ impl PublicClient {
             ("before", Some(before)),
             ("tz", tz),
         ];
-        self.post_expiry(&query).await
+        self.post_forced(&query).await
+    }
+
+    async fn post_forced(&self, query: &[(&str, Option<&str>)]) -> Result<String, ClientError> {
+        let forced = [query, &[("force", Some("true"))]].concat();
+        match self.post_expiry(&forced).await {
+            // Release 0.10 checks no balances, and rejects the parameter.
+            Err(ClientError::Refused { status: 400, .. }) => self.post_expiry(query).await,
+            answer => answer,
+        }
     }
 
     async fn post_expiry(&self, query: &[(&str, Option<&str>)]) -> Result<String, ClientError> {

@@ -142,6 +142,7 @@ problems! {
     no_such_path: 404 "not-found", "The path does not exist";
     method_not_allowed: 405 "method-not-allowed", "The method is not allowed here";
     request_timeout: 408 "request-timeout", "The body was not received in time";
+    balance_at_risk: 409 "balance-at-risk", "The expiry may lose a balance";
     id_used: 409 "id-used", "The id of the spend is already used";
     in_cluster: 409 "in-cluster", "A cluster can't reopen a tenant";
     loss_refused: 409 "loss-refused", "The loss can't be accepted";

@@ -68,7 +68,9 @@ pub async fn readings(args: &ReadingsArgs) -> Result<bool, ReadingsError> {
         (Err(error), listed) => return Err(ReadingsError::Incomplete(listed, error)),
     }
     let is_written = print(&list.layout.tail(list.exact, list.horizon));
-    if let Some(horizon) = list.horizon {
+    // A job that lists what is left before a date needs no reminder in each run.
+    let is_routine = args.to.is_some() && !std::io::stderr().is_terminal();
+    if let Some(horizon) = list.horizon.filter(|_| !is_routine) {
         let text = format!("the list begins at {horizon}, because earlier readings have expired");
         warn(&text, args.json);
     }

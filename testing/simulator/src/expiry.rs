@@ -59,7 +59,9 @@ async fn expire(cluster: &SimCluster, coordinator: usize, before_s: u32) -> Resu
     });
     raise(&mut ledger.lock().readings.horizons.attempted_s);
     let before = api::instant(before_s - ORIGIN_S);
-    post(cluster, coordinator, &format!("/expire?before={before}")).await?;
+    // The readings have random signs, which the route would take for balances.
+    let path = format!("/expire?before={before}&force=true");
+    post(cluster, coordinator, &path).await?;
     raise(&mut ledger.lock().readings.horizons.acknowledged_s);
     Ok(())
 }

@@ -12,6 +12,7 @@ use tempfile::TempDir;
 use super::export::{at, failure, output, parsed};
 use super::load::{Server, answer, file, server};
 use crate::node::Node;
+use crate::security::keys::add;
 use crate::storage::backup::assert_output;
 use headcount_testkit::docs::try_run;
 use headcount_testkit::small_disk::SmallDisk;
@@ -127,7 +128,7 @@ fn interrupt(node: &Node, before: usize, writes: usize) {
     let failing = relay(node, move |earlier| earlier < writes);
     failure(
         &failing.url,
-        &expire(before, "--carry credits --retry-for-s=0"),
+        &expire(before, "--carry credits: --retry-for-s=0"),
         "503",
     );
 }
@@ -136,12 +137,12 @@ fn interrupt(node: &Node, before: usize, writes: usize) {
 fn nothing_is_written_before_the_guards_and_the_confirmation() {
     let node = fill(Node::start(&[]));
     let (url, before) = (node.url(), listed(node.url()));
-    let carry = expire(2, "--carry credits");
+    let carry = expire(2, "--carry credits:");
     for (command, why) in [
         (expire(2, ""), "--carry"),
         (expire(2, "--force --carry coins"), "coins"),
         (expire(2, "--force --carry credits:usr"), "usr"),
-        (expire(2, "--carry credits --carry credits:user"), "once"),
+        (expire(2, "--carry credits: --carry credits:user"), "once"),
         (carry.replace(" --yes", ""), "pass --yes"),
         (carry.replace(" --allow-most", ""), "--allow-most"),
     ] {
@@ -169,65 +170,6 @@ fn an_error_in_json_names_the_missing_flag() {
     assert!(error.ends_with("not provided: --dry-run\""), "{error}");
 }
 
-/// The cautions of a dry run in JSON, and its warnings in the text.
-fn cautions(url: &str, before: usize, flag: &str) -> (Value, Vec<String>) {
-    let dry_run = expire(before, &format!("--carry {flag} --dry-run"));
-    let carried = &parsed(&output(url, &format!("{dry_run} --json")))["carried"][0];
-    let text = output(url, &dry_run);
-    let warnings = text.lines().filter(|line| line.starts_with("Warning"));
-    (
-        json!([carried["open_reservations"], carried["merged_dimensions"]]),
-        warnings.map(str::to_owned).collect(),
-    )
-}
-
-#[test]
-fn the_plan_warns_of_the_open_reservations_that_it_would_carry() {
-    let node = fill(Node::start(&[DIVIDED]));
-    let url = node.url();
-    let reserved = |tenant, on| {
-        let mut estimate = row(tenant, "ann", on, 40);
-        estimate["dimensions"]["headcount_reserved"] = json!(true);
-        estimate
-    };
-    let [mut settled, mut of_tokens] = ["acme", "zeta"].map(|tenant| reserved(tenant, 1));
-    of_tokens["values"] = json!({"tokens": 40});
-    let open = [("hooli", 1), ("initech", 2), ("hooli", 3)].map(|(name, on)| reserved(name, on));
-    load(url, open.into_iter().chain([settled.clone(), of_tokens]));
-    (settled["revision"], settled["dimensions"]) = (json!(2), json!({"user": "ann"}));
-    load(url, [settled]);
-
-    let (found, warnings) = cautions(url, 3, "credits:user");
-    assert_eq!((found, warnings.len()), (json!(["2", []]), 1));
-    assert!(warnings[0].contains("open reservations permanent (2 in"));
-    let ran = at(url, &expire(3, "--carry credits:user"));
-    assert!(ran.status.success() && ran.stderr.contains(&warnings[0]));
-}
-
-#[test]
-fn the_plan_names_the_dimensions_that_it_would_merge_for_the_first_time() {
-    let node = fill(Node::start(&[DIVIDED]));
-    let url = node.url();
-    let with_model = |on| {
-        let mut reading = row("hooli", "ann", on, 7);
-        reading["dimensions"]["model"] = json!("large");
-        reading
-    };
-    load(url, [1, 2, 3].map(with_model));
-    let (found, warnings) = cautions(url, 2, "credits");
-    assert_eq!(found, json!(["0", ["model", "user"]]));
-    assert!(warnings[0].ends_with(": model, user."), "{warnings:?}");
-    assert!(cautions(url, 2, "credits:user,model").1.is_empty());
-
-    let failing = relay(&node, |earlier| earlier < 2);
-    let first = expire(2, "--carry credits:user --retry-for-s=0");
-    failure(&failing.url, &first, "503");
-    assert_eq!(cautions(url, 2, "credits:user").0, json!(["0", ["model"]]));
-    output(url, &first);
-    assert_eq!(cautions(url, 3, "credits:user"), (json!(["0", []]), vec![]));
-    assert_eq!(cautions(url, 3, "credits").0, json!(["0", ["user"]]));
-}
-
 #[test]
 fn wallets_stay_apart_across_pages_unless_forced() {
     let node = Node::start(&["--partitions=2", "--body-bytes-max=512KiB"]);
@@ -246,7 +188,8 @@ fn wallets_stay_apart_across_pages_unless_forced() {
     }
     failure(url, &expire(3, ""), "add --carry credits:user");
     failure(url, &expire(3, "--carry credits"), "add user");
-    output(url, &expire(3, "--carry credits --force"));
+    failure(url, &expire(3, "--carry credits:"), "add user");
+    output(url, &expire(3, "--carry credits: --force"));
     assert_eq!((listed(url).len(), &*sums(url, 3)), (1, "hooli -51010050"));
 }
 
@@ -265,7 +208,7 @@ fn any_date_restores_the_balances_after_an_interruption() {
             load(url, [row("hooli", "ann", 1, 71)]);
             output(url, "void --readings --tenant initech --id eve/1/5");
             failure(url, &expire(then, ""), "add --carry credits");
-            output(url, &expire(then, "--carry credits"));
+            output(url, &expire(then, "--carry credits:"));
             assert_eq!(sums(url, then).replace(", initech 0", ""), "hooli 1");
         }
     }
@@ -281,7 +224,7 @@ fn a_reading_that_arrives_during_the_carry_is_carried() {
         }
         true
     });
-    output(&busy.url, &expire(2, "--carry credits"));
+    output(&busy.url, &expire(2, "--carry credits:"));
     assert_eq!(sums(node.url(), 2), "hooli -79, initech 5");
 }
 
@@ -297,9 +240,9 @@ fn a_carry_that_waits_out_an_outage_does_not_undo_a_later_carry() {
             let node = fill(Node::start(&[flag]));
             let waiting = outage(&node, request, move |url| {
                 load(url, [row("hooli", "ann", 1, late)]);
-                output(url, &expire(2, "--carry credits"));
+                output(url, &expire(2, "--carry credits:"));
             });
-            failure(&waiting.url, &expire(2, "--carry credits"), "has moved");
+            failure(&waiting.url, &expire(2, "--carry credits:"), "has moved");
             assert_eq!(sums(node.url(), 2).replace("hooli 0, ", ""), expected);
         }
     }
@@ -315,16 +258,16 @@ fn a_carry_stops_at_a_half_that_its_plan_never_saw() {
         });
         load(url, [half]);
     });
-    failure(&waiting.url, &expire(2, "--carry credits"), "has changed");
+    failure(&waiting.url, &expire(2, "--carry credits:"), "has changed");
     assert_eq!(sums(node.url(), 2), "hooli 1, initech 0");
 }
 
 #[test]
 fn a_purchase_that_arrives_while_the_expiry_waits_is_not_lost() {
-    let buy = |url: &str| load(url, [row("hooli", "ann", 1, -50)]);
+    let buy = |url: &str| load(url, [row("hooli", "", 1, -50)]);
     let node = fill(Node::start(&[]));
     let waiting = outage(&node, ("POST /expire", 0), buy);
-    output(&waiting.url, &expire(2, "--carry credits"));
+    output(&waiting.url, &expire(2, "--carry credits:"));
     assert_eq!(sums(node.url(), 2), "hooli -120, initech 5");
 
     // The third read of the meter follows the read of the expiring sums.
@@ -349,7 +292,7 @@ fn a_voided_half_or_a_fast_clock_gives_no_credit() {
                 day(2)
             ),
         );
-        failure(url, &expire(2, "--carry credits"), "is voided");
+        failure(url, &expire(2, "--carry credits:"), "is voided");
         assert_eq!(sums(url, 1), SUMS);
 
         interrupt(&node, 3, writes);
@@ -358,7 +301,7 @@ fn a_voided_half_or_a_fast_clock_gives_no_credit() {
             row["revision"] = json!(1_u64 << 50);
         }
         load(url, ahead.into_iter().chain([row("hooli", "ann", 1, 1)]));
-        output(url, &expire(3, "--carry credits"));
+        output(url, &expire(3, "--carry credits:"));
         assert_eq!(sums(url, 3), "hooli -69, initech 5");
     }
 }
@@ -381,7 +324,7 @@ fn wrong_balances(flags: &[&str]) -> Vec<usize> {
         }
         true
     });
-    output(&watching.url, &expire(2, "--carry credits"));
+    output(&watching.url, &expire(2, "--carry credits:"));
     wrong.try_iter().collect()
 }
 
@@ -417,7 +360,7 @@ fn the_job_of_0_7_and_the_flag_continue_each_other() {
     job(1, 2, "negative.ndjson");
     assert_eq!(sums(url, 1), "hooli 0, initech 10");
     failure(url, &expire(2, ""), "add --carry credits");
-    output(url, &expire(2, "--carry credits"));
+    output(url, &expire(2, "--carry credits:"));
     assert_eq!(sums(url, 2), SUMS);
 
     interrupt(&node, 3, 2);
@@ -434,26 +377,30 @@ fn the_job_of_0_7_and_the_flag_continue_each_other() {
 #[test]
 fn an_export_has_opening_balances() {
     let node = fill(Node::start(&[]));
-    output(node.url(), &expire(3, "--carry credits"));
+    output(node.url(), &expire(3, "--carry credits:"));
     for dates in [&[4][..], &[2, 3, 4]] {
         let copy = Node::start(&[]);
         load(copy.url(), listed(node.url()));
         for &date in dates {
-            output(copy.url(), &expire(date, "--carry credits"));
+            output(copy.url(), &expire(date, "--carry credits:"));
             assert_eq!(sums(copy.url(), date), SUMS);
         }
     }
     let copy = Node::start(&[]);
     load(copy.url(), listed(node.url()));
     load(copy.url(), [row("hooli", "ann", 1, 1)]);
-    failure(copy.url(), &expire(3, "--carry credits"), "opening balance");
-    output(copy.url(), &expire(4, "--carry credits"));
+    failure(
+        copy.url(),
+        &expire(3, "--carry credits:"),
+        "opening balance",
+    );
+    output(copy.url(), &expire(4, "--carry credits:"));
     assert_eq!(sums(copy.url(), 4), "hooli -69, initech 5");
 }
 
 #[test]
 fn a_rebuild_that_kept_the_carried_amounts_does_not_double_them_for_good() {
-    for flag in ["--carry credits", "--carry credits:user"] {
+    for flag in ["--carry credits:", "--carry credits:user"] {
         let node = fill(Node::start(&[]));
         let shared = json!({"tenant": "hooli", "id": 1, "time": day(1), "values": {"credits": -9}});
         load(node.url(), [shared]);
@@ -483,9 +430,9 @@ fn a_pair_with_other_ids_is_not_added_to() {
     let late = row("hooli", "ann", 1, 10);
     load(url, [out, half("in", &day(2), -70), late]);
     let before = listed(url);
-    failure(url, &expire(2, "--carry credits"), "other ids");
+    failure(url, &expire(2, "--carry credits:"), "other ids");
     assert_eq!(listed(url), before);
-    output(url, &expire(3, "--carry credits"));
+    output(url, &expire(3, "--carry credits:"));
     assert_eq!(sums(url, 3), "hooli -60, initech 5");
 }
 
@@ -497,7 +444,7 @@ fn a_backup_from_before_during_or_after_a_carry_has_the_balances() {
     backup("before");
     interrupt(&node, 2, 2);
     backup("during");
-    output(url, &expire(2, "--carry credits"));
+    output(url, &expire(2, "--carry credits:"));
     backup("after");
     for name in ["before", "during", "after"] {
         assert_output(
@@ -507,7 +454,7 @@ fn a_backup_from_before_during_or_after_a_carry_has_the_balances() {
             "",
         );
         let copy = Node::start_in(&dir.join(format!("{name}.d")), &[DIVIDED]);
-        output(copy.url(), &expire(3, "--carry credits"));
+        output(copy.url(), &expire(3, "--carry credits:"));
         assert_eq!(sums(copy.url(), 3), SUMS, "{name}");
     }
 }
@@ -522,8 +469,8 @@ fn a_tenant_that_is_erased_during_a_carry_does_not_block_the_repeat() {
         }
         true
     });
-    failure(&erasing.url, &expire(2, "--carry credits"), "too low");
-    output(node.url(), &expire(2, "--carry credits"));
+    failure(&erasing.url, &expire(2, "--carry credits:"), "too low");
+    output(node.url(), &expire(2, "--carry credits:"));
     assert_eq!(sums(node.url(), 2), "hooli -70");
 }
 
@@ -550,4 +497,192 @@ fn a_full_disk_expires_nothing_and_loses_no_balance() {
     node.kill_and_restart(&flags);
     output(node.url(), &expire(2, "--carry credits:user"));
     assert_eq!(sums(node.url(), 2), "hooli -4000");
+}
+
+/// The status of `POST /expire`. A refusal must have its type, and no name or amount.
+fn route(url: &str, before: usize, query: &str) -> u16 {
+    let line = format!("POST /expire?before={}{query} HTTP/1.1", day(before));
+    let address = url.replace("http://", "");
+    let (mut stream, mut response) = (TcpStream::connect(&address).unwrap(), String::new());
+    let request = format!("{line}\r\nhost: {address}\r\nconnection: close\r\n\r\n");
+    stream.write_all(request.as_bytes()).unwrap();
+    stream.read_to_string(&mut response).unwrap();
+    let status = response[9..12].parse().unwrap();
+    if status == 409 {
+        assert!(response.contains(":balance-at-risk"), "{response}");
+        assert!(!response.contains("hooli") && !response.contains("credits"));
+    }
+    status
+}
+
+/// A node where Hooli has these amounts on the first day, each with dimensions as `a=x,b=y`.
+fn with_amounts(amounts: &[(i64, &str)]) -> Node {
+    let node = Node::start(&[DIVIDED]);
+    let rows = amounts
+        .iter()
+        .enumerate()
+        .map(|(id, (amount, dimensions))| {
+            let pairs = dimensions.split(',').filter_map(|it| it.split_once('='));
+            let mut row = row("hooli", "", 1, *amount);
+            (row["id"], row["dimensions"]) = (json!(id), Value::from_iter(pairs));
+            row
+        });
+    load(node.url(), rows);
+    node
+}
+
+const OPEN: &str = "headcount_reserved=true";
+
+#[test]
+fn neither_the_command_nor_the_route_expires_a_balance_unless_forced() {
+    let open_of_ann = "user=ann,headcount_reserved=true";
+    for (amounts, why) in [
+        (&[(-100, ""), (30, "")][..], "negative sums"),
+        (&[(-20, "user=ann"), (90, "user=bob")], "credits:user"),
+        (&[(-20, "user=ann"), (20, "user=bob")], "credits:user"),
+        (&[(-20, ""), (60, OPEN)], "hidden by open reservations"),
+        (&[(-20, "user=ann"), (60, open_of_ann), (90, "")], "wallets"),
+    ] {
+        let node = with_amounts(amounts);
+        let url = node.url();
+        failure(url, &expire(2, ""), why);
+        failure(url, &expire(2, "--allow-negative other"), why);
+        let plan = output(url, &expire(2, "--allow-negative credits --dry-run"));
+        assert!(!plan.contains("Needs --force"), "{plan}");
+        for query in ["", "&dry_run=true", "&force=false"] {
+            assert_eq!(route(url, 2, query), 409, "{amounts:?}");
+        }
+        assert_eq!(listed(url).len(), amounts.len());
+        assert_eq!([route(url, 1, ""), route(url, 2, "&force=true")], [200; 2]);
+        assert_eq!([route(url, 2, ""), route(url, 1, "")], [200; 2]);
+    }
+}
+
+#[test]
+fn refunds_zeros_and_uncarried_estimates_are_no_balances() {
+    for amounts in [
+        &[(100, "user=ann,model=large"), (-10, "user=ann")][..],
+        &[(100, "user=ann"), (-10, "")],
+        &[(100, "user=ann"), (-100, "user=ann,reason=outage")],
+        &[(0, ""), (0, OPEN), (5, "carry=bag")],
+        &[(5, ""), (60, OPEN)],
+    ] {
+        let node = with_amounts(amounts);
+        assert_eq!(route(node.url(), 2, "&dry_run=true"), 200, "{amounts:?}");
+        output(node.url(), &expire(2, ""));
+        assert!(listed(node.url()).is_empty());
+    }
+}
+
+#[test]
+fn a_carry_merges_wallets_only_after_a_colon() {
+    let node = with_amounts(&[(-100, "user=ann,team=a"), (30, "user=ann,model=large")]);
+    let (url, before) = (node.url(), listed(node.url()));
+    failure(url, &expire(2, "--carry credits"), "credits:team,user)");
+    failure(url, &expire(2, "--carry credits:user"), "credits:user:)");
+    let plan = output(url, &expire(2, "--carry credits --dry-run --json"));
+    let merged = &parsed(&plan)["carried"][0]["merged_dimensions"];
+    assert_eq!((merged, listed(url)), (&json!(["team", "user"]), before));
+    output(url, &expire(2, "--carry credits:user:"));
+    assert_eq!(listed(url)[0]["dimensions"]["user"], "ann");
+    assert_eq!(sums(url, 2), "hooli -70");
+
+    let shared = with_amounts(&[(-100, ""), (30, "user=ann"), (0, OPEN)]);
+    output(shared.url(), &expire(2, "--carry credits"));
+    load(shared.url(), [row("hooli", "bob", 2, 5)]);
+    load(shared.url(), [row("hooli", "bob", 3, -50)]);
+    failure(shared.url(), &expire(3, "--carry credits"), "credits:user");
+    assert_eq!(sums(shared.url(), 2), "hooli -115");
+}
+
+#[test]
+fn a_carry_waits_for_the_sweep_of_an_expiring_reservation() {
+    let node = with_amounts(&[(-100, ""), (60, OPEN)]);
+    let url = node.url();
+    let mut staying = row("hooli", "ann", 2, 7);
+    staying["dimensions"] = json!({"headcount_reserved": "true"});
+    load(url, [staying]);
+    for flag in ["credits", "credits:", "credits --allow-negative credits"] {
+        let carry = expire(2, &format!("--carry {flag}"));
+        failure(url, &carry, "reservations permanent (1 in all)");
+    }
+    let mut swept = row("hooli", "", 1, 0);
+    (swept["id"], swept["revision"], swept["dimensions"]) = (json!(1), json!(1), json!({}));
+    load(url, [swept]);
+    output(url, &expire(2, "--carry credits"));
+    assert_eq!(sums(url, 2), "hooli -93");
+}
+
+#[test]
+fn the_route_keeps_carried_debts_and_accepts_only_a_finished_carry() {
+    for (flag, payer) in [("--carry credits", ""), ("--carry credits:user", "ann")] {
+        let node = with_amounts(&[(5, "user=ann")]);
+        output(node.url(), &expire(2, flag));
+        assert_eq!([2, 3].map(|day| route(node.url(), day, "")), [200, 409]);
+        load(node.url(), [row("hooli", payer, 2, -5)]);
+        assert_eq!(route(node.url(), 3, ""), 200, "the debt is paid");
+    }
+    for (writes, status) in [(1, 409), (2, 409), (3, 200)] {
+        let node = with_amounts(&[(-100, ""), (30, "user=ann")]);
+        load(node.url(), [row("initech", "eve", 1, 5)]);
+        interrupt(&node, 2, writes);
+        assert_eq!(route(node.url(), 2, ""), status, "after {writes} writes");
+    }
+    let node = with_amounts(&[(-100, "")]);
+    interrupt(&node, 2, 1);
+    assert_eq!(route(node.url(), 2, ""), 409, "an out without its in");
+}
+
+#[test]
+fn the_route_finds_a_wallet_on_a_later_page_and_between_quarter_hours() {
+    let node = Node::start(&[DIVIDED]);
+    let usage = (0..10_050).map(|n| row("hooli", &format!("user{n}"), 1, 1));
+    let mut purchase = row("hooli", "zoe", 1, -3);
+    purchase["time"] = json!("2025-01-01T23:59:59.999Z");
+    load(node.url(), usage.chain([purchase]));
+    assert_eq!(route(node.url(), 2, ""), 409);
+    failure(node.url(), &expire(2, ""), "zoe");
+    let until = |before| format!("curl -s -XPOST '{}/expire?before={before}'", node.url());
+    let raised = try_run(&until("2025-01-01T23:59:59.999Z")).unwrap().stdout;
+    assert!(raised.contains("token"), "{raised}");
+    assert_eq!(route(node.url(), 2, ""), 409);
+}
+
+#[test]
+fn a_key_without_read_is_stopped_too_but_cannot_search_by_dry_runs() {
+    let dir = TempDir::new().unwrap();
+    let [writer, deleter] =
+        ["write", "delete"].map(|scope| add(dir.path(), scope, &["--scope", scope]));
+    let node = Node::start_in(dir.path(), &[]);
+    let post = |key: &str, path: &str, flags: &str| {
+        let url = node.url();
+        let curl = format!("curl -s -XPOST -H 'Authorization: Bearer {key}' '{url}{path}' {flags}");
+        try_run(&curl).unwrap().stdout
+    };
+    let purchase = row("hooli", "ann", 1, -7_654_321);
+    let body = format!("-H 'Content-Type: application/json' -d '{purchase}'");
+    post(&writer, "/readings", &body);
+    let expire = |query| post(&deleter, &format!("/expire?before={}{query}", day(2)), "");
+    let refusal = expire("");
+    assert!(refusal.contains(":balance-at-risk"), "{refusal}");
+    for secret in ["hooli", "ann", "credits", "7654321"] {
+        assert!(!refusal.contains(secret), "{refusal}");
+    }
+    assert_eq!(parsed(&expire("&dry_run=true"))["expired_before"], day(2));
+    assert!(expire("&force=true").contains("token"));
+}
+
+#[test]
+fn the_command_expires_on_a_release_that_rejects_force() {
+    let older = server(move |(line, _), _| {
+        if line.contains("force=") {
+            answer("400 X", "", "")
+        } else if line.starts_with("GET /expire") {
+            answer("403 X", "", "")
+        } else {
+            answer("200 OK", "", &json!({"expired_before": day(2)}).to_string())
+        }
+    });
+    let ran = at(&older.url, &expire(2, "--force --retry-for-s=0"));
+    assert!(ran.stdout.contains("have expired"), "{ran:?}");
 }

@@ -3,6 +3,9 @@
 //! Invariant: each block of commands runs as it is written, apart from the address of the service,
 //! and prints the block of text that follows it.
 
+use jiff::ToSpan;
+use jiff::civil::{Date, date};
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::node::Node;
@@ -171,7 +174,7 @@ fn the_retention_job_is_safe_to_repeat_after_a_crash() {
 
     let rebuilt = Node::start(&[]);
     let sums = shell.run(&format!(
-        "headcount readings --where carry: --format ndjson > live.ndjson
+        "headcount readings --format ndjson | sed '/\"carry\":\"in-/d' > live.ndjson
          export HEADCOUNT_URL={}
          cat archive/*.ndjson live.ndjson | headcount load --readings > /dev/null
          headcount usage --meter credits --from 2024-01-01 --format ndjson | jq -r .total",
@@ -189,7 +192,7 @@ fn the_retention_job_carries_no_abandoned_estimate_and_spares_running_calls() {
         (200, "2025-06-15T09:00:00Z"),
         (4, "2025-06-30T21:59:00Z"),
     ] {
-        let estimate = serde_json::json!({
+        let estimate = json!({
             "tenant": "hooli", "id": time, "time": time, "values": {"credits": credits},
             "dimensions": {"headcount_reserved": "true"},
         });
@@ -199,6 +202,81 @@ fn the_retention_job_carries_no_abandoned_estimate_and_spares_running_calls() {
     assert!(!told.contains("open reservations"), "{told}");
     let read = "headcount usage hooli --meter credits --from 2024-06-01 --tz Europe/Berlin --json";
     assert_eq!(shell.run(&format!("{read} | jq -r .total")), "-58.5\n");
+}
+
+/// The readings that arrive in a month. Each month, Acme uses 100 tokens, and 3 more arrive
+/// a month late. Hooli uses 10 credits, and each of the two abandons a reservation.
+fn readings_of(month: Date) -> String {
+    let (day, late) = (month + 9.days(), month - 5.days());
+    let open = json!({"user": "ann", "headcount_reserved": "true"});
+    let rows = [
+        ("acme", day, json!({"tokens": 110}), json!({"user": "ann"})),
+        ("acme", day, json!({"tokens": -10}), json!({"carry": "bag"})),
+        ("acme", late, json!({"tokens": 3}), json!({"user": "bob"})),
+        ("acme", day, json!({"tokens": 4000}), open.clone()),
+        ("hooli", day, json!({"credits": 10}), json!({"user": "ann"})),
+        ("hooli", day, json!({"credits": 60}), open),
+    ];
+    let line = |(number, (tenant, day, values, dimensions)): (
+        usize,
+        (&str, Date, Value, Value),
+    )| {
+        let (id, time) = (format!("{month}/{number}"), format!("{day}T09:00:00Z"));
+        let reading = json!({
+            "tenant": tenant, "id": id, "time": time, "values": values, "dimensions": dimensions,
+        });
+        format!("{reading}\n")
+    };
+    rows.into_iter().enumerate().map(line).collect()
+}
+
+/// Warnings, errors and the progress of a slow step all begin with the program's name.
+fn is_warning(line: &str) -> bool {
+    const PROGRESS: [&str; 3] = ["purging", "counting", "carrying"];
+    let is_progress = |text: &str| {
+        text.ends_with(" listed") || PROGRESS.iter().any(|word| text.starts_with(word))
+    };
+    let notice = line.strip_prefix("headcount: ");
+    notice.is_some_and(|text| !is_progress(text)) || line.to_lowercase().contains("warning")
+}
+
+#[test]
+fn the_retention_job_runs_for_more_than_a_year_without_a_warning() {
+    const MONTHS: i32 = 18;
+    let (_, job) = RETENTION
+        .split_once("```sh\ncat > retain.sh")
+        .expect("a job");
+    let (node, dir) = (Node::start(&[]), tempfile::tempdir().expect("a directory"));
+    let (shell, first) = (Shell { node, dir }, date(2024, 2, 1));
+    let (job, _) = job.split_once("```").expect("an end");
+    shell.run(&format!("cat > retain.sh{job}"));
+    shell.run(
+        r#"headcount load --readings <<'EOF'
+{"tenant":"hooli","id":"p","time":"2024-01-02T09:00:00Z","values":{"credits":-1000}}
+{"tenant":"initech","id":"j","time":"2024-01-02T09:00:00Z","values":{"credits":5}}
+{"tenant":"acme","id":"a","time":"2024-01-02T09:00:00Z","values":{"tokens":100}}
+EOF
+        headcount close books --meter tokens --ignore-meter credits --tz Europe/Berlin \
+          --from 2024-01-01 --to 2024-02-01"#,
+    );
+    for number in 1..=MONTHS {
+        let (rows, next) = (
+            readings_of(first + (number - 1).months()),
+            first + number.months(),
+        );
+        shell.run(&format!("headcount load --readings <<'EOF'\n{rows}EOF"));
+        let told = shell.run(&format!("sh retain.sh {next} 2>&1"));
+        assert!(!told.lines().any(is_warning), "{next}: {told}");
+        let billed = shell.run("jq -s 'map(.value | tonumber) | add' books/*/totals.ndjson");
+        assert_eq!(billed, format!("{}\n", 100 + 103 * number), "{next}");
+        let from = next - 13.months();
+        let read = format!("headcount usage --meter credits --from {from} --tz Europe/Berlin");
+        let balances = shell.run(&format!("{read} --format ndjson | jq -r .total | xargs"));
+        assert_eq!(balances, format!("{} 5\n", 10 * number - 1000), "{next}");
+    }
+    // January to June 2024 have expired. The archive has the refunds, but no pair.
+    let tags = shell.run("jq -r '.dimensions.carry // empty' archive/*.ndjson");
+    assert_eq!(tags, "bag\n".repeat(5));
 }
 
 #[test]

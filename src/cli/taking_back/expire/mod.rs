@@ -5,6 +5,7 @@
 //! repeated after an outage, during which late readings may have arrived.
 
 mod carry;
+mod hidden;
 mod names;
 mod pages;
 mod plan;
@@ -29,6 +30,7 @@ use crate::cli::admin::operator::confirm;
 use crate::cli::client::retry::{Retry, RetryArgs, remedy, retried, warn};
 use crate::cli::output::print::{print, print_aside, print_error, print_json};
 use crate::cli::output::progress::Progress;
+use crate::cli::usage::name;
 use crate::cli::{KeyArgs, UrlArgs};
 
 /// How often in a row a plan is read again because one of its requests had to be retried. The limit
@@ -53,10 +55,15 @@ pub struct ExpireArgs {
     #[arg(long, value_name = "ZONE", value_parser = zone)]
     tz: Option<TimeZone>,
     /// Carry each tenant's sum of this meter across the horizon, so that prepaid balances and debts
-    /// stay the same. credits:user keeps a balance for each value of the dimension user. The books
-    /// must not bill the meter. Repeatable.
+    /// stay the same. credits:user keeps a balance for each value of the dimension user. A final
+    /// colon, as in credits: or credits:user:, says that no other dimension has balances.
+    /// Repeatable.
     #[arg(long, value_name = "METER[:DIMENSION,...]", value_parser = Carry::parse)]
     carry: Vec<Carry>,
+    /// Expire this meter's negative sums, because they are refunds and not prepaid balances. The
+    /// other guards still apply. Repeatable.
+    #[arg(long, value_name = "METER", value_parser = name)]
+    allow_negative: Vec<String>,
     /// Expire even if half of all amounts or more would go. The other guards still apply.
     #[arg(long)]
     allow_most: bool,
@@ -137,7 +144,7 @@ pub enum ExpireError {
 pub async fn expire(args: &ExpireArgs) -> Result<bool, ExpireError> {
     let client = &PublicClient::new(&args.node.url)?.with_key(&args.key.key)?;
     let retries = &AtomicUsize::new(0);
-    let plan = read_plan(client, args, new_horizon(client, args).await?, retries).await?;
+    let mut plan = read_plan(client, args, new_horizon(client, args).await?, retries).await?;
     if args.json {
         return Ok(print_json(&plan.json()));
     }
@@ -146,14 +153,19 @@ pub async fn expire(args: &ExpireArgs) -> Result<bool, ExpireError> {
         let needs = objections
             .iter()
             .map(|why| format!("Needs --force: {why}.\n"));
-        let (what, needs) = (plan.text(), needs.collect::<String>());
+        let (what, needs) = (plan.text_with_consequences(), needs.collect::<String>());
         return Ok(print(&format!(
             "{what}\n{needs}Dry run: nothing was expired\n"
         )));
     } else if !objections.is_empty() {
         print_aside(&plan.text());
         return Err(ExpireError::NeedsForce(objections));
-    } else if !confirm(&plan.text(), args.yes) {
+    } else if args.yes {
+        print_aside(&plan.text());
+    } else if confirm(&plan.text_with_consequences(), false) {
+        // Late readings may have arrived while the prompt waited.
+        reread(client, args, &mut plan, retries).await?;
+    } else {
         if !std::io::stdin().is_terminal() {
             print_error("to expire without a terminal, pass --yes");
         }
@@ -195,7 +207,8 @@ async fn carry_and_raise(
     let mut retry = Retry::new(args.retry);
     loop {
         // Posted even if it does not rise: an interrupted expiry may have missed some partitions.
-        let error = match client.expire(&plan.horizon.to_string(), None).await {
+        // Forced, because the route has a time limit, and does not know what the flags allow.
+        let error = match client.force_expiry(&plan.horizon.to_string(), None).await {
             Ok(horizon) => return Ok(horizon),
             Err(error) => error,
         };

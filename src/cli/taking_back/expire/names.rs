@@ -18,7 +18,7 @@ const LIST_NAMES_MAX: usize = 1_000;
 /// The meters that are read if the service can't list all at once. Each takes two reads or more.
 const METERS_MAX: usize = 1_000;
 /// With more dimensions than this in a meter, a tenant's carried readings are listed instead.
-const TENANT_DIMENSIONS_MAX: usize = 100;
+pub(super) const TENANT_DIMENSIONS_MAX: usize = 100;
 
 pub(super) struct Chosen {
     pub meters: Vec<Meter>,
@@ -67,7 +67,10 @@ async fn divide(service: &Service<'_>, whole: NameList) -> Result<Vec<NameList>,
     let reader = NameReader::new(&args.node.url, &args.key.key, args.retry.limit(), tell)?;
     let excess = |list: &NameList| list.size().saturating_sub(LIST_NAMES_MAX);
     let mut lists = reader.divide(whole, excess).await?;
-    for Carry { meter, dimensions } in &args.carry {
+    for Carry {
+        meter, dimensions, ..
+    } in &args.carry
+    {
         let dimensions = Vec::from_iter(dimensions.iter().map(String::as_str));
         (reader.confirm(&mut lists, meter, &dimensions, service.start)).await?;
     }

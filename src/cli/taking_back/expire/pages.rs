@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use headcount_client::{
-    ClientError, MeterPage, MeterParams, MeterRequest, MeterTenants, PublicClient, UsageRequest,
+    ClientError, ListedReading, MeterPage, MeterParams, MeterRequest, MeterTenants, PublicClient,
+    ReadingsRequest, UsageRequest,
 };
 use headcount_model::Decimal;
 use jiff::Timestamp;
@@ -65,6 +66,27 @@ impl Service<'_> {
         match now.unwrap_or(Timestamp::UNIX_EPOCH) {
             now if now == self.start => Ok(()),
             now => Err(ExpireError::Overtaken(now.to_string())),
+        }
+    }
+
+    /// Passes a tenant's readings to `each`.
+    pub(super) async fn each_reading(
+        &self,
+        tenant: &str,
+        mut request: ReadingsRequest,
+        mut each: impl FnMut(ListedReading),
+    ) -> Result<(), ExpireError> {
+        request.consistency = Some("strong".to_owned());
+        let (client, mut cursor) = (self.client, None::<String>);
+        loop {
+            let read = async || (client.readings_page(tenant, &request, cursor.as_deref())).await;
+            let page = retried(self.args.retry, |text| self.tell_of_retry(text), read).await?;
+            page.exact.then_some(()).ok_or(ExpireError::NotExact)?;
+            page.readings()?.into_iter().for_each(&mut each);
+            cursor = page.next_cursor;
+            if cursor.is_none() {
+                return Ok(());
+            }
         }
     }
 

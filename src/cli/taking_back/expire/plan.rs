@@ -8,10 +8,12 @@ use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 
 use super::carry::{NAMED_BALANCES_MAX, NamedBalance, Wallets};
+use super::hidden::Hidden;
 use crate::cli::counts::listing::visible;
 use crate::cli::output::table::table;
 use crate::cli::usage::with_commas;
 
+/// Shown to whoever still has to decide.
 const CONSEQUENCES: &str = "\
 This cannot be undone. Periods that begin before the horizon can no longer be read.
 The service does not know your books: close and finalize those periods first (close --final-before).
@@ -35,6 +37,7 @@ pub(super) struct MeterSplit {
     /// The number of further such tenants.
     pub unnamed_balances: u64,
     pub wallets: Option<Wallets>,
+    pub hidden: Hidden,
 }
 
 impl MeterSplit {
@@ -105,16 +108,21 @@ impl Plan {
         if meters.iter().any(|split| !split.balances.is_empty()) {
             objections.push(
                 "negative sums would expire, so carry prepaid balances forward first (--carry \
-                 METER)",
+                 METER), or name the meters in which they are refunds (--allow-negative METER)",
             );
         }
         let of_carries = meters
             .iter()
             .filter_map(|split| carry_objection(split.wallets.as_ref()?));
+        let of_hidden = meters.iter().flat_map(|split| {
+            let flag = split.carried().map(|wallets| &wallets.flag);
+            split.hidden.objections(&split.meter, flag)
+        });
         objections
             .into_iter()
             .map(str::to_owned)
             .chain(of_carries)
+            .chain(of_hidden)
             .chain(self.unchecked.iter().map(|tenants| {
                 format!(
                     "there are too many meters and dimensions to check all amounts of {tenants}, \
@@ -125,6 +133,15 @@ impl Plan {
     }
 
     /// The text of the prompt and the dry run, without a final line end.
+    pub(super) fn text_with_consequences(&self) -> String {
+        if self.rises() {
+            format!("{}\n\n{CONSEQUENCES}", self.text())
+        } else {
+            self.text()
+        }
+    }
+
+    /// The horizons and the amounts, without a final line end.
     pub(super) fn text(&self) -> String {
         let horizon = self.shown(self.horizon);
         if !self.rises() {
@@ -147,9 +164,7 @@ impl Plan {
             Err(why) => format!("The amounts are unknown, because {why}.\n"),
         };
         let current = current.unwrap_or_default();
-        let carried = self.carried().into_iter();
-        let cautions = String::from_iter(carried.map(|it| it.cautions.text(&it.flag)));
-        format!("{current}New horizon: {horizon}\n\n{amounts}\n{cautions}{CONSEQUENCES}")
+        format!("{current}New horizon: {horizon}\n\n{}", amounts.trim_end())
     }
 
     pub(super) fn json(&self) -> Value {
@@ -164,7 +179,7 @@ impl Plan {
             "current_horizon": self.current.map(|at| at.to_string()),
             "new_horizon": self.horizon.to_string(),
             "meters": meters.map(|meters| meters.iter().map(meter).collect::<Value>()),
-            "carried": self.carried().into_iter().map(carried_json).collect::<Value>(),
+            "carried": self.meters.iter().flatten().filter_map(carried_json).collect::<Value>(),
             "objections": self.objections(),
         })
     }
@@ -192,7 +207,9 @@ fn carry_objection(wallets: &Wallets) -> Option<String> {
     }
 }
 
-fn carried_json(wallets: &Wallets) -> Value {
+fn carried_json(split: &MeterSplit) -> Option<Value> {
+    let (wallets, hidden) = (split.carried()?, &split.hidden);
+    let merged = Vec::from_iter(hidden.credits.iter().map(|credit| &credit.dimension));
     let balance = |NamedBalance {
                        tenant,
                        dimensions,
@@ -201,13 +218,13 @@ fn carried_json(wallets: &Wallets) -> Value {
         let sum = sum.to_string();
         json!({"tenant": tenant, "dimensions": dimensions, "sum": sum})
     };
-    json!({
+    Some(json!({
         "meter": wallets.flag.meter,
         "balances": wallets.tally.named.iter().map(balance).collect::<Value>(),
         "more_balances": wallets.tally.unnamed,
-        "open_reservations": wallets.cautions.open_reservations.to_string(),
-        "merged_dimensions": wallets.cautions.merged_dimensions,
-    })
+        "open_reservations": hidden.open_reservations.to_string(),
+        "merged_dimensions": merged,
+    }))
 }
 
 fn carried_table(carried: &[&Wallets]) -> String {

@@ -8,6 +8,7 @@ use jiff::Timestamp;
 
 use super::ExpireError;
 use super::carry::{Wallets, check_flags};
+use super::hidden::Hidden;
 use super::names::{self, Chosen};
 use super::pages::{END_OF_TIME, Meter, Service, request};
 use super::plan::{Amounts, MeterSplit};
@@ -52,9 +53,18 @@ async fn split(service: &Service<'_>, names: &Meter) -> Result<MeterSplit, Expir
         wallets: Wallets::survey(service, names).await?,
         ..MeterSplit::default()
     };
-    let note = |tenant: &str, sum| split.note_expiring_sum(tenant, sum);
+    let args = service.args;
+    let may_be_negative = args.allow_negative.contains(meter);
+    let note = |tenant: &str, sum| {
+        if !may_be_negative {
+            split.note_expiring_sum(tenant, sum);
+        }
+    };
     split.expiring = amounts(service, meter, [service.start, service.horizon], note).await?;
     split.staying = amounts(service, meter, [service.horizon, END_OF_TIME], |_, _| {}).await?;
+    if split.expiring.count > Decimal::ZERO && (args.json || !args.force) {
+        split.hidden = Hidden::read(service, names, split.wallets.as_ref()).await?;
+    }
     Ok(split)
 }
 

@@ -203,6 +203,11 @@ async fn many_dimensions_neither_invent_a_reservation_nor_hide_one() {
     post(&node, "/readings", open).await;
     let plan = output(node.url(), &dry_run);
     assert!(plan.contains("reservations permanent (1 in all)"), "{plan}");
+    assert!(!plan.contains("wallets"), "{plan}");
+    let purchase = using("noisy", 141, json!({"credits": -1}), json!({"user": "ann"}));
+    post(&node, "/readings", purchase).await;
+    let plan = output(node.url(), &dry_run);
+    assert!(plan.contains("(--carry credits:user)"), "{plan}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -205,8 +205,10 @@ parameters! {
     /// The IANA time zone of `before`. There is no default.
     EXPIRE_TZ = TZ;
     /// If `true`, nothing changes: the request is checked, and the answer has the horizon that
-    /// would result.
+    /// would result. The balances are checked only if the API key has the scope `read`.
     EXPIRE_DRY_RUN = DRY_RUN.example(|| json!(true));
+    /// If `true`, the readings expire even if prepaid balances or carried debts are lost.
+    FORCE = Param::new("force", bool::schema);
     /// If `true`, the purge also removes voided and expired readings, and versions that count in no
     /// meter. Pass the parameter to `GET /purge` too, so that a counter that restarted during the
     /// purge is reported.
@@ -276,7 +278,7 @@ lists! {
     ByIdParams = [TENANT, IDS, AFTER, CONSISTENCY, TIMEOUT_MS];
 
     EraseParams = [DRY_RUN];
-    ExpireParams = [BEFORE, EXPIRE_TZ, EXPIRE_DRY_RUN];
+    ExpireParams = [BEFORE, EXPIRE_TZ, EXPIRE_DRY_RUN, FORCE];
     PurgeParams = [READINGS];
     ReadyParams = [FOR];
 }

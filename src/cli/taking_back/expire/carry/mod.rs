@@ -3,7 +3,6 @@
 //! Invariant: the service's readings are the only state, so any run continues any other. A carry
 //! succeeds only if a last read of all wallets finds nothing to change.
 
-mod cautions;
 mod expected;
 mod flag;
 mod pairs;
@@ -16,8 +15,8 @@ use std::collections::BTreeMap;
 
 use headcount_model::{DIMENSIONS_MAX, Decimal};
 
-use self::cautions::Cautions;
 pub(super) use self::flag::Carry;
+pub(super) use self::pairs::CARRY;
 use self::pairs::{Balance, Planner};
 use self::post::{Carried, Poster};
 use self::read::{History, Statements};
@@ -60,8 +59,6 @@ pub(super) struct Wallets {
     /// The dimensions of the previous carry that the flag lacks.
     pub dropped: Vec<String>,
     pub tally: Tally,
-    /// Empty unless the carry is requested.
-    pub cautions: Cautions,
     history: History,
 }
 
@@ -84,11 +81,8 @@ impl Wallets {
         let flag = requested.cloned().unwrap_or_else(|| Carry {
             meter: names.name.clone(),
             dimensions: previous().collect(),
+            merges_others: false,
         });
-        let cautions = match requested {
-            Some(flag) => Cautions::read(service, flag, names, &history).await?,
-            None => Cautions::default(),
-        };
         let mut wallets = Self {
             dropped: previous()
                 .filter(|name| !flag.dimensions.contains(name))
@@ -96,7 +90,6 @@ impl Wallets {
             flag,
             is_requested: requested.is_some(),
             tally: Tally::default(),
-            cautions,
             history,
         };
         wallets.tally = wallets.pass(service, None).await?;
@@ -109,7 +102,9 @@ impl Wallets {
         service: &Service<'_>,
         mut poster: Option<&mut Poster<'_>>,
     ) -> Result<Tally, ExpireError> {
-        let Carry { meter, dimensions } = &self.flag;
+        let Carry {
+            meter, dimensions, ..
+        } = &self.flag;
         // With the dropped dimensions last, the wallets that are merged are adjacent.
         let names = [&dimensions[..], &self.dropped].concat();
         if names.len() >= DIMENSIONS_MAX {

@@ -14,7 +14,7 @@ use headcount_model::{Decimal, ItemHash};
 use jiff::Timestamp;
 
 /// The dimension that has a reading's [`Tag`].
-pub(super) const CARRY: &str = "carry";
+pub(in crate::cli) const CARRY: &str = "carry";
 
 /// Names one half of a pair.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -5,14 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use headcount_client::{ClientError, MeterRequest, MeterTenants, ReadingsRequest};
+use headcount_client::{ClientError, ListedReading, MeterRequest, MeterTenants, ReadingsRequest};
 use headcount_model::{DIMENSIONS_MAX, Decimal};
 use jiff::Timestamp;
 
 use super::super::ExpireError;
 use super::super::pages::{END_OF_TIME, Meter, Pages, Service, amount, request};
 use super::pairs::{CARRY, Statement, Tag, Wallet};
-use crate::cli::client::retry::retried;
 
 /// The tags in one URL. With more, the service returns all groups.
 const FILTER_TAGS_MAX: usize = 64;
@@ -66,7 +65,6 @@ impl History {
         tenant: &str,
         meter: &str,
     ) -> Result<(), ExpireError> {
-        let Service { client, args, .. } = service;
         let tags = Vec::from_iter(
             self.tags
                 .iter()
@@ -76,23 +74,13 @@ impl History {
             let request = ReadingsRequest {
                 meters: vec![meter.to_owned()],
                 filters: filters.to_vec(),
-                consistency: Some("strong".to_owned()),
                 ..ReadingsRequest::default()
             };
-            let mut cursor: Option<String> = None;
-            loop {
-                let read =
-                    async || (client.readings_page(tenant, &request, cursor.as_deref())).await;
-                let page = retried(args.retry, |text| service.tell_of_retry(text), read).await?;
-                page.exact.then_some(()).ok_or(ExpireError::NotExact)?;
-                let readings = page.readings()?.into_iter();
-                let names = readings.flat_map(|reading| reading.dimensions.into_keys());
+            let add = |reading: ListedReading| {
+                let names = reading.dimensions.into_keys();
                 self.dimensions.extend(names.filter(|name| name != CARRY));
-                cursor = page.next_cursor;
-                if cursor.is_none() {
-                    break;
-                }
-            }
+            };
+            service.each_reading(tenant, request, add).await?;
         }
         Ok(())
     }

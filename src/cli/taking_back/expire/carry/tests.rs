@@ -144,9 +144,13 @@ fn the_flag_is_checked() {
         Carry::parse("m:b,a,b").unwrap().to_string(),
         "--carry m:a,b"
     );
+    for text in ["m:", "m:a,b:"] {
+        let flag = Carry::parse(text).unwrap();
+        assert!(flag.merges_others && flag.to_string().ends_with(text));
+    }
     for text in [
         "",
-        "m:",
+        "m::",
         ":a",
         "m,n",
         "m:a:b",

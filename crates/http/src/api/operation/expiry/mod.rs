@@ -1,7 +1,9 @@
 //! `POST /expire`, `GET /expire`.
 //!
 //! Invariant: the horizon that an expiry reports is durable in every partition. A 4xx and a dry run
-//! change nothing.
+//! change nothing. Without `force`, the horizon rises only after a check of the balances.
+
+mod balances;
 
 use std::sync::Arc;
 
@@ -11,13 +13,14 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::api::clock;
+use crate::api::metering::meter_reads::MeterReads;
 use crate::api::openapi_types::{ChangeProblems, HeldParam, KeyProblems, ReadProblems};
 use crate::app::App;
 use crate::connection::caller::Caller;
-use crate::error::{Problem, utc_or_null};
+use crate::error::{PROBLEM_JSON, Problem, utc_or_null};
 use crate::request::grant::Grant;
 use crate::request::held_tokens::HeldTokens;
-use crate::request::known::{BEFORE, EXPIRE_DRY_RUN, ExpireParams, ReadParams};
+use crate::request::known::{BEFORE, EXPIRE_DRY_RUN, ExpireParams, FORCE, ReadParams};
 use crate::request::params::QueryParams;
 use crate::response::{Whole, json};
 use headcount_calendar::{Numbers, TimeError, UtcTime, event_quarter, parse_instant_ms};
@@ -134,7 +137,8 @@ async fn raise(
 ///
 /// The service's horizon only rises. Periods that begin earlier get 410, and a retry of an expired
 /// reading still never counts. Items, events and voids stay. The service does not know what you
-/// have billed, or which balances are prepaid: close and finalize the expiring periods first.
+/// have billed: close and finalize the expiring periods first. Unless `force` is true, the request
+/// is refused if a negative sum or a carried balance would expire without a carry.
 ///
 /// Responds once the horizon is durable in every partition. The request is idempotent; repeat it
 /// after a 503. The readings stay in the files until `POST /purge?readings=true`. The API key needs
@@ -146,12 +150,19 @@ async fn raise(
     params(ExpireParams, HeldParam),
     responses(
         (status = 200, description = "The resulting horizon.", body = ExpireAnswer),
+        (
+            status = 409,
+            description = "A balance would be lost, or there is too much to check.",
+            body = Problem,
+            content_type = PROBLEM_JSON,
+        ),
         ChangeProblems,
         KeyProblems,
     ),
 )]
 pub(crate) async fn post_expire(
     State(app): State<Arc<App>>,
+    caller: Caller,
     grant: Grant,
     earlier: HeldTokens,
     mut query: QueryParams,
@@ -159,12 +170,22 @@ pub(crate) async fn post_expire(
     grant.check_unrestricted("an expiry")?;
     query.only(ExpireParams::ALL)?;
     let (before, is_dry_run) = (query.take(BEFORE)?, query.flag(EXPIRE_DRY_RUN)?);
+    let is_forced = query.flag(FORCE)?;
     clock::check()?;
     let asked = parse_horizon(&before, query.zone()?.as_ref(), now_ms())
         .map_err(|why| Problem::invalid_parameter(format!("before {why}. Nothing was changed.")))?;
     let coordinator = &app.coordinator;
     coordinator.check_expiry().map_err(Problem::of_change)?;
     let options = query.read_options(coordinator.partitioning())?;
+    // Dry runs with many dates would tell a key that may not read when credits were bought.
+    if !is_forced && (!is_dry_run || grant.may_read()) {
+        let reads = MeterReads {
+            app: &app,
+            caller: &caller,
+            grant: &grant,
+        };
+        balances::check(reads, asked, &options).await?;
+    }
     if is_dry_run {
         return Ok(json(&ExpireAnswer {
             expired_before: resulting_horizon(coordinator, asked, &options).await?,

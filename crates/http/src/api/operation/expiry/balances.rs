@@ -1,0 +1,275 @@
+//! Refuses an expiry that would lose a balance (docs/adr/0031-retention.md).
+//!
+//! Invariant: a check passes only after exact, strong reads of all meters. A refusal has no name
+//! and no amount, because the API key may lack the scope `read`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use jiff::Timestamp;
+use tokio::time::Instant;
+
+use crate::api::metering::meter_reads::MeterReads;
+use crate::error::Problem;
+use headcount_coordinator::{Consistency, ReadError, ReadOptions};
+use headcount_model::{
+    Aggregate, Cell, Decimal, Horizon, METER_GROUPS_MAX, MeterPageQuery, MeterQuestion, Period,
+    Quarter, TenantName, TenantSpan,
+};
+
+/// No page is read after this time, so that the answer arrives before a client gives up.
+const CHECK_TIME_MAX: Duration = Duration::from_secs(20);
+const PAGE_TENANTS_MAX: usize = 1_000;
+/// The dimension that marks the halves of a carry's pair.
+const CARRY: &str = "carry";
+/// The dimension that is `true` in the estimate of an open reservation.
+const RESERVED: &str = "headcount_reserved";
+
+const WOULD_LOSE: &str = "Nothing was expired: a balance would be lost, because a negative sum or \
+    a carried balance would expire without a carry. `headcount expire --dry-run` names the \
+    balances, and `headcount expire --carry METER` keeps them. To expire anyway, pass force=true.";
+const UNCHECKED: &str = "Nothing was expired: there are too many meters, dimensions or readings \
+    to check in one request that no balance would be lost. Use `headcount expire`, which has no \
+    time limit. To expire without the check, pass force=true.";
+
+/// One half of a carry's pair.
+#[derive(Clone, Copy)]
+enum Half {
+    Out,
+    In,
+}
+
+/// Parses a value of [`CARRY`]. Returns `None` for any other use of that dimension.
+fn parse_tag(text: &str) -> Option<(Half, Horizon)> {
+    let (half, at) = match text.split_once('-')? {
+        ("out", at) => (Half::Out, at),
+        ("in", at) => (Half::In, at),
+        _ => return None,
+    };
+    let instant = at.parse::<Timestamp>().ok()?;
+    let time_ms = u64::try_from(instant.as_millisecond()).ok()?;
+    (instant.to_string() == at).then_some((half, Horizon::at_ms(time_ms)))
+}
+
+/// The amounts of a tenant, or of one value of one of its dimensions.
+#[derive(Default)]
+struct Wallet {
+    expiring: Decimal,
+    /// The expiring sum without the estimates of open reservations.
+    settled: Decimal,
+    /// The halves of the pair at the new horizon.
+    out: Option<Decimal>,
+    into: Decimal,
+}
+
+/// What the wallets of a meter have shown so far.
+#[derive(Clone, Copy, Default)]
+struct Evidence {
+    has_expiring: bool,
+    is_carried: bool,
+    least_sum: Decimal,
+    /// Whether a sum is not 0, or a pair at the new horizon does not cancel out.
+    is_unsettled: bool,
+}
+
+/// Folds groups, in the order of their wallets, into [`Evidence`]. Does no I/O.
+#[derive(Default)]
+struct Ledger {
+    evidence: Evidence,
+    open: Option<((TenantName, Vec<String>), Wallet)>,
+}
+
+impl Ledger {
+    /// `key` has the wallet's value, if there is one, then the tag and the mark of a reservation.
+    /// The first of `cells` expires.
+    fn add(&mut self, tenant: &TenantName, key: &[String], cells: &[Cell], horizon: Horizon) {
+        let [value @ .., tag, reserved] = key else {
+            return;
+        };
+        // Readings without the dimension are in no wallet of that dimension.
+        if value.iter().any(String::is_empty) {
+            return;
+        }
+        let owner = (tenant.clone(), value.to_vec());
+        if self.open.as_ref().is_some_and(|(open, _)| *open != owner) {
+            self.close_wallet();
+        }
+        let (_, wallet) = self.open.get_or_insert((owner, Wallet::default()));
+        if let Some((_, sum)) = cells.first().copied().flatten() {
+            self.evidence.has_expiring = true;
+            wallet.expiring = wallet.expiring + sum;
+            if reserved != "true" {
+                wallet.settled = wallet.settled + sum;
+            }
+        }
+        let Some((half, at)) = parse_tag(tag) else {
+            return;
+        };
+        self.evidence.is_carried = true;
+        let total = Aggregate::Sum.value(cells).unwrap_or_default();
+        match half {
+            _ if at != horizon => {}
+            Half::Out => wallet.out = Some(wallet.out.unwrap_or_default() + total),
+            Half::In => wallet.into = wallet.into + total,
+        }
+    }
+
+    fn close_wallet(&mut self) {
+        let Some((_, wallet)) = self.open.take() else {
+            return;
+        };
+        let evidence = &mut self.evidence;
+        evidence.least_sum = evidence.least_sum.min(wallet.expiring).min(wallet.settled);
+        evidence.is_unsettled |=
+            wallet.expiring != Decimal::ZERO || wallet.out.is_some_and(|out| out != -wallet.into);
+    }
+}
+
+/// An expiry from the horizon `start` to `horizon`.
+struct Check<'a> {
+    reads: MeterReads<'a>,
+    options: ReadOptions,
+    start: Horizon,
+    horizon: Horizon,
+    deadline: Instant,
+}
+
+/// Fails unless raising the horizon to `asked` keeps every balance.
+pub(super) async fn check(
+    reads: MeterReads<'_>,
+    asked: Horizon,
+    options: &ReadOptions,
+) -> Result<(), Problem> {
+    let deadline = Instant::now() + CHECK_TIME_MAX;
+    let mut options = options.clone();
+    options.consistency = Consistency::Strong;
+    let names = MeterQuestion::NamesIn(all_tenants());
+    let read = reads.ask(names, options.clone()).await?;
+    if !read.exact {
+        return Err(ReadError::NotCovered.into());
+    } else if asked <= read.value.horizon {
+        return Ok(());
+    } else if read.value.has_more_names {
+        return Err(Problem::balance_at_risk(UNCHECKED));
+    }
+    let check = Check {
+        reads,
+        options,
+        start: read.value.horizon,
+        horizon: asked,
+        deadline,
+    };
+    for (meter, dimensions) in &read.value.names {
+        if check.loses_balance(meter, dimensions).await? {
+            return Err(Problem::balance_at_risk(WOULD_LOSE));
+        }
+    }
+    Ok(())
+}
+
+fn all_tenants() -> Vec<TenantSpan> {
+    vec![TenantSpan::Prefix(String::new())]
+}
+
+impl Check<'_> {
+    async fn loses_balance(&self, meter: &str, names: &BTreeSet<String>) -> Result<bool, Problem> {
+        let mut boundaries_ms = vec![self.start.ms(), self.horizon.ms()];
+        // Only a carry makes the staying amounts matter.
+        boundaries_ms.extend(names.contains(CARRY).then(|| Quarter::LAST.start_ms()));
+        let tenants = self.evidence(meter, None, &boundaries_ms).await?;
+        if tenants.least_sum < Decimal::ZERO || (tenants.is_carried && tenants.is_unsettled) {
+            return Ok(true);
+        } else if !tenants.has_expiring {
+            return Ok(false);
+        }
+        for name in names {
+            if name == CARRY || name == RESERVED {
+                continue;
+            }
+            let wallets = self.evidence(meter, Some(name), &boundaries_ms).await?;
+            let has_credit = wallets.least_sum < Decimal::ZERO
+                && (tenants.is_carried || self.has_usage(meter, name).await?);
+            if has_credit || (wallets.is_carried && wallets.is_unsettled) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Reads the wallets of a dimension, or else of whole tenants.
+    async fn evidence(
+        &self,
+        meter: &str,
+        dimension: Option<&str>,
+        boundaries_ms: &[u64],
+    ) -> Result<Evidence, Problem> {
+        let by = dimension.into_iter().chain([CARRY, RESERVED]);
+        let asked = query(meter, &Vec::from_iter(by.map(str::to_owned)), boundaries_ms)?;
+        let mut ledger = Ledger::default();
+        self.each_group(asked, |tenant, key, cells| {
+            ledger.add(tenant, key, cells, self.horizon);
+        })
+        .await?;
+        ledger.close_wallet();
+        Ok(ledger.evidence)
+    }
+
+    /// Whether any positive amount has the dimension. If none has, the dimension labels refunds.
+    async fn has_usage(&self, meter: &str, dimension: &str) -> Result<bool, Problem> {
+        let boundaries_ms = [self.start.ms(), Quarter::LAST.start_ms()];
+        let mut asked = query(meter, &[dimension.to_owned()], &boundaries_ms)?;
+        asked.aggregate = Aggregate::Max;
+        let mut has_usage = false;
+        self.each_group(asked, |_, key, cells| {
+            has_usage |= key.iter().all(|value| !value.is_empty())
+                && Aggregate::Max.value(cells) > Some(Decimal::ZERO);
+        })
+        .await?;
+        Ok(has_usage)
+    }
+
+    /// Passes the groups of all pages to `each`. A page has at most [`METER_GROUPS_MAX`] groups.
+    async fn each_group(
+        &self,
+        mut asked: MeterPageQuery,
+        mut each: impl FnMut(&TenantName, &[String], &[Cell]),
+    ) -> Result<(), Problem> {
+        while Instant::now() < self.deadline {
+            let held = self.reads.page(&asked, self.options.clone()).await;
+            let held = held.map_err(|problem| match problem.expired_before() {
+                Some(_) => Problem::not_ready(
+                    "Another expiry has raised the horizon meanwhile. Resend the request.",
+                ),
+                None => problem,
+            })?;
+            if !held.read.exact {
+                return Err(ReadError::NotCovered.into());
+            }
+            let page = &held.read.value.page;
+            for (tenant, cells) in &page.tenants {
+                for (key, cells) in &cells.groups {
+                    each(tenant, key, cells);
+                }
+            }
+            asked.after.clone_from(&page.end);
+            if asked.after.is_none() {
+                return Ok(());
+            }
+        }
+        Err(Problem::balance_at_risk(UNCHECKED))
+    }
+}
+
+/// A query for the sums of all tenants.
+fn query(meter: &str, by: &[String], boundaries_ms: &[u64]) -> Result<MeterPageQuery, Problem> {
+    let quarters = Vec::from_iter(boundaries_ms.iter().copied().map(Quarter::of_ms));
+    let starts_ms = Vec::from_iter(quarters.iter().map(|quarter| quarter.start_ms()));
+    let mut asked = MeterPageQuery::sums(meter, by, &BTreeMap::new());
+    asked.period = Period::new(quarters).ok_or_else(|| Problem::balance_at_risk(UNCHECKED))?;
+    if starts_ms != boundaries_ms {
+        asked.instants_ms = boundaries_ms.to_vec();
+    }
+    asked.tenants = all_tenants();
+    asked.limits = (PAGE_TENANTS_MAX, METER_GROUPS_MAX);
+    Ok(asked)
+}
