@@ -43,6 +43,8 @@ def test_customer_sees_exactly_its_own_month(app: Path, service: Service, proxy:
     ]:
         reading = {"tenant": tenant, "id": time, "time": time, "values": {"tokens": tokens}}
         service.http.post("/readings", json=reading).raise_for_status()
+    estimate = {"tenant": "acme", "id": "running", "time": "2024-12-05T00:00:00Z", "values": {"tokens": 4000}}
+    service.http.post("/readings", json=estimate | {"dimensions": {"headcount_reserved": True}}).raise_for_status()
     service.http.post("/expire?before=2024-12-01&tz=UTC").raise_for_status()
     queries = ["year=2024&month=12&tenant=globex", "year=2099&month=12", "year=2024&month=11", "year=2024&month=13"]
     december, empty, expired, invalid = get_as_acme(app, proxy, *queries, key=service.require_key())

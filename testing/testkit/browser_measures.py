@@ -83,6 +83,23 @@ def works_with_damaged_or_blocked_storage(page: Page, url: str) -> None:
     expect(total(page)).to_contain_text("25 max of seats")
 
 
+def hides_estimates_unless_grouped_by_their_dimension(page: Page, url: str) -> None:
+    estimate = {"tenant": "acme", "id": "running", "time": "2025-05-02T13:00:00Z", "values": {"tokens": 4000}}
+    post(page, url, [{**estimate, "dimensions": {"user": "u4", "headcount_reserved": "true"}}])
+    expect_listed(page, url, "67 sum of seats")
+    visit(page, url, f"{DAYS}&meter=tokens&measure=distinct&of=user")
+    expect(total(page)).to_contain_text("3 distinct values")
+    expect(page.locator(".counted li")).to_have_count(3)
+    for by, figure, estimates in [("user", "15", 0), ("headcount_reserved", "4,015", 1)]:
+        query = f"{DAYS}&meter=tokens&measure=sum&by={by}"
+        visit(page, url, query)
+        expect(total(page)).to_have_text(f"{figure} sum of tokens · {PERIOD}")
+        expect(page.locator(".readings")).to_contain_text("u3")
+        expect(page.locator(".readings").get_by_text("running")).to_have_count(estimates)
+        open_usage(page, url, query)
+        expect(page.locator(".leaders .amount")).to_have_text(["Sum", figure])
+
+
 def run_measures(browser: Browser, url: str) -> None:
     messages: list[str] = []
     page = new_page(browser, messages)
@@ -91,6 +108,7 @@ def run_measures(browser: Browser, url: str) -> None:
         dimensions = {"team": "sales", "user": f"u{day}"}
         post(page, url, [{**sample, "values": {"seats": seats, "tokens": 5}, "dimensions": dimensions}])
     names_the_measure_and_period(page, url)
+    hides_estimates_unless_grouped_by_their_dimension(page, url)
     remembers_a_measure_for_each_meter(page, url)
     follows_a_link_without_remembering_its_measure(page, url)
     remembers_the_counted_dimension(page, url)

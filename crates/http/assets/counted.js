@@ -4,7 +4,7 @@
 import { csvField, filePart } from "./csv.js";
 import { amount } from "./decimal.js";
 import { h, name, read } from "./dom.js";
-import { preferredMeasure } from "./measures.js";
+import { preferredMeasure, withoutEstimates } from "./measures.js";
 
 /** @typedef {import("./entries.js").Selection & {of: string, tz: string, linkedFrom: string}} Selection */
 /** @typedef {import("./meter.js").Answer} Answer */
@@ -19,7 +19,10 @@ const ROUTE = "tenant/meter";
 const paramsOf = (fields, where) => new URLSearchParams([...Object.entries(fields), ...where.map((filter) => ["where", filter])]);
 
 /** @type {(selection: Selection) => URLSearchParams} */
-const queryOf = ({ tenant, meter, from, to, tz, of, where }) => paramsOf({ tenant, meter, from, to, tz, measure: "count", by: of }, where);
+function queryOf({ tenant, meter, from, to, tz, of, where, isFiltered }) {
+  const query = paramsOf({ tenant, meter, from, to, tz, measure: "count", by: of }, where);
+  return isFiltered ? withoutEstimates(query) : query;
+}
 
 /** @type {(answer: Answer, of: string) => Entry[]} */
 const entriesOf = ({ groups = [] }, of) =>

@@ -4,13 +4,14 @@
 import { csvField, filePart } from "./csv.js";
 import { parseExactly } from "./decimal.js";
 import { read } from "./dom.js";
+import { withoutEstimates } from "./measures.js";
 
 /**
  * @typedef {{id: string | null, time: string, revision: string, values: Record<string, string>,
  *   dimensions: Record<string, string>}} Entry
  */
 /** @typedef {import("./notices.js").Exactness & {readings: Entry[], next_cursor?: string}} Page */
-/** @typedef {import("./period.js").Span & {tenant: string, meter: string, where: string[]}} Selection */
+/** @typedef {import("./period.js").Span & {tenant: string, meter: string, where: string[], isFiltered: boolean}} Selection */
 
 /** The readings of a page, and the requests that fill it: with a rare `where`, an answer may be short or empty. */
 const PAGE_READINGS = 20;
@@ -21,8 +22,10 @@ const DOWNLOAD_LIMITS = [10_000, 1000];
 const ROUTE = "tenant/readings";
 
 /** @type {(selection: Selection) => URLSearchParams} */
-const queryOf = ({ tenant, meter, from, to, where }) =>
-  new URLSearchParams([...Object.entries({ tenant, meter, from, to, order: "desc" }), ...where.map((it) => ["where", it])]);
+function queryOf({ tenant, meter, from, to, where, isFiltered }) {
+  const query = new URLSearchParams([...Object.entries({ tenant, meter, from, to, order: "desc" }), ...where.map((it) => ["where", it])]);
+  return isFiltered ? withoutEstimates(query) : query;
+}
 
 /**
  * @param {Selection} selection

@@ -5,7 +5,7 @@ import { csvField, filePart, saveCsv } from "./csv.js";
 import { amount } from "./decimal.js";
 import { h } from "./dom.js";
 import { unexpired, withSince } from "./horizon.js";
-import { measurePhrase } from "./measures.js";
+import { measurePhrase, namesEstimates, withoutEstimates } from "./measures.js";
 import { addDays, addressOf, instantLabel, periodLabel, spanOf, todayIn } from "./period.js";
 import { GROUPS_MAX } from "./ranking.js";
 import { UNSTACKED, addsUp, amountsOf, contentOf, groupsOf, legendOf, seriesOf } from "./stacks.js";
@@ -23,8 +23,8 @@ export { readings } from "./readings.js";
 const BUCKETS_MAX = 100_000;
 /** The groups of a request of a download: the most that the service gives, then fewer. */
 const DOWNLOAD_LIMITS = [10_000, 1000];
-/** The parameters `where` that the service takes, and their bytes in a URL: a proxy may refuse one of 8 KiB. */
-const WHERE_MAX = 256;
+/** The parameters `where` that fit beside the one for estimates, and their bytes in a URL: a proxy may refuse one of 8 KiB. */
+const WHERE_MAX = 255;
 const WHERE_BYTES_MAX = 4096;
 
 /** @type {Record<string, string>} */
@@ -105,11 +105,27 @@ const headlineOf = ({ total, meter, measure, of, exact, buckets, tz }, isCut) =>
 ];
 
 /**
+ * Whether the page must filter out estimates. Running totals serve groups only without a filter, so groups
+ * and counted values go unfiltered if the meter has no reservations.
+ * @param {URLSearchParams} query
+ * @param {() => Promise<{meters: import("./usage-form.js").Meter[], exact: boolean, truncated?: boolean}>} listMeters
+ */
+export async function needsFilter(query, listMeters) {
+  const names = ["by", "of"].flatMap((key) => query.get(key)?.split(",") ?? []);
+  if (namesEstimates(names)) return false;
+  const list = names.length ? await listMeters().catch(() => null) : null;
+  const known = list?.exact && !list.truncated && list.meters.find(({ meter }) => meter === query.get("meter"));
+  return !known || namesEstimates(known.dimensions);
+}
+
+/**
  * Reads a period, and returns the parts of the page for it.
  * @param {Ask} ask
- * @param {URLSearchParams} query
+ * @param {URLSearchParams} chosen
+ * @param {boolean} isFiltered Whether to leave out estimates.
  */
-export async function readMeter(ask, query) {
+export async function readMeter(ask, chosen, isFiltered) {
+  const query = isFiltered ? withoutEstimates(chosen) : chosen;
   const asked = query.get("by")?.split(",") ?? [];
   const { answer, hasAll } = await readGroups(ask, query);
   const { measure, of = "", buckets, exact, missing_partitions } = answer;
@@ -133,7 +149,7 @@ export async function readMeter(ask, query) {
     meaning: meaning.filter(Boolean).join(" "),
     legend: legendOf(series, filtersOf),
     grouping: { by: asked, groups, hasAll, total: answer.total, measure, caption, series, whereOf: filtersOf },
-    source: { tenant: answer.tenant, meter: answer.meter, of, tz: answer.tz, buckets, cut },
+    source: { tenant: answer.tenant, meter: answer.meter, of, tz: answer.tz, buckets, cut, isFiltered },
     content: contentOf(amountsOf(answer), series, measure),
     isEmpty: of ? answer.total === "0" : groups.length === 0 && buckets.every(({ value }) => value === (addsUp(measure) ? "0" : null)),
     save: () => save(answer, asked),

@@ -14,7 +14,8 @@ import { spanLabel, spanOf } from "./period.js";
 /** @typedef {import("./entries.js").Page} Page */
 /**
  * @typedef {{tenant: string, meter: string, of: string, tz: string, buckets: import("./period.js").Span[],
- *   cut?: {from: string, since: string}}} Source What the chart shows. `cut` has the chosen beginning and the later horizon.
+ *   isFiltered: boolean, cut?: {from: string, since: string}}} Source
+ *   What the chart shows. `isFiltered` leaves out estimates. `cut` has the chosen beginning and the later horizon.
  */
 /** @typedef {{bar: string, where: string[]}} Narrowing `bar` is the beginning of a bucket, or empty. */
 /** @typedef {import("./notices.js").Exactness & {rows: HTMLElement | null, remark: string, next_cursor?: string}} Shown */
@@ -83,11 +84,11 @@ export function readings(host) {
   const barAt = () => source?.buckets.findIndex((it) => it.from === host.narrowing().bar) ?? -1;
   const selection = () => {
     if (!source) throw new Failure(null, "The period is not known yet");
-    const { tenant, meter, of, tz, buckets, cut } = source;
+    const { tenant, meter, of, tz, buckets, cut, isFiltered } = source;
     const { from, to } = buckets[barAt()] ?? spanOf(buckets);
     // A link from the horizon would have bars that begin at its time of day.
     const linkedFrom = cut && from === buckets[0].from ? cut.from : from;
-    return { tenant, meter, of, tz, from, to, linkedFrom, where: host.narrowing().where };
+    return { tenant, meter, of, tz, from, to, linkedFrom, isFiltered, where: host.narrowing().where };
   };
   const saving = download("Download readings", () => kind.listingOf(selection()));
   const title = h("h3", { tabindex: -1 }, "Readings");

@@ -5,7 +5,7 @@
 import { amount } from "./decimal.js";
 import { Failure, count, h, read, refreshing } from "./dom.js";
 import { unexpired, withSince } from "./horizon.js";
-import { measurePhrase, preferredMeasure } from "./measures.js";
+import { measurePhrase, preferredMeasure, withoutEstimates } from "./measures.js";
 import { addDays, todayIn } from "./period.js";
 
 /** @typedef {{meter: string, measure: string, of?: string, total: string | null, exact: boolean}} Sum */
@@ -29,7 +29,7 @@ async function readSums(tenant, since, signal) {
     const { measure, of } = preferredMeasure(meter);
     const query = withSince(new URLSearchParams({ tenant, meter, from: BEGINNING, to: addDays(todayIn("UTC"), 3) }), since);
     /** @type {(measured: Record<string, string>) => Promise<Sum>} */
-    const ask = (measured) => read(`tenant/meter?${query}&${new URLSearchParams(measured)}`, signal);
+    const ask = (measured) => read(`tenant/meter?${query}&${withoutEstimates(new URLSearchParams(measured))}`, signal);
     const sum = await ask({ measure, ...(of && { of }) }).catch((failure) => {
       // A tenant with too many distinct values must not end the round for the other tenants.
       if (of && failure.status === 400) return ask({ measure: "count" });

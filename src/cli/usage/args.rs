@@ -1,7 +1,7 @@
 //! The arguments of `headcount usage`, and the period of `headcount cohorts`.
 //!
-//! Invariant: a flag means what the parameter with its name means in the API. Only `--from` has a
-//! default of its own.
+//! Invariant: a flag means what the parameter with its name means in the API. Only `--from` and
+//! `--where` have defaults of their own.
 
 use clap::builder::{ArgPredicate, PossibleValue, PossibleValuesParser};
 use clap::parser::ValueSource;
@@ -80,7 +80,8 @@ pub struct UsageArgs {
     #[arg(long, value_name = "N", help_heading = PERIOD, allow_negative_numbers = true,
           value_parser = steps)]
     pub window: Option<u32>,
-    /// Print the amounts of this meter instead of a count of ids.
+    /// Print the amounts of this meter instead of a count of ids. The estimates of open
+    /// reservations are left out, unless --by or --where names headcount_reserved.
     #[arg(long, value_name = "NAME", help_heading = METERS, value_parser = name)]
     pub meter: Option<String>,
     /// With --measure distinct: the dimension whose values to count, such as user.
@@ -240,6 +241,12 @@ impl UsageArgs {
     /// Whether the output lists tenants, rather than showing one tenant or the total.
     pub(super) fn lists_tenants(&self) -> bool {
         self.tenant.is_none() && !self.total
+    }
+
+    /// The dimensions that the flags name.
+    pub(super) fn dimensions(&self) -> impl Iterator<Item = &String> {
+        let filtered = self.filters.iter().map(|(name, _)| name);
+        self.by.iter().chain(filtered).chain(&self.of)
     }
 
     /// Checks that the measure of a total adds up.

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use headcount_books::OPEN_DIMENSION;
 use headcount_client::{
     ClientError, MeterPage, MeterParams, MeterRequest, MeterTenants, PublicClient,
 };
@@ -14,7 +15,7 @@ use jiff::Timestamp;
 use super::meter_layout::MeterLayout;
 use super::output::Output;
 use super::pager::{PageText, Report};
-use super::{UsageArgs, UsageError};
+use super::{UsageArgs, UsageError, estimates};
 use crate::cli::client::known_names::KnownNames;
 
 pub(in crate::cli) const NO_TENANTS: &str = "no tenant has such readings; with a tenant, this \
@@ -59,11 +60,12 @@ pub(super) struct MeterReport<'a> {
 }
 
 impl<'a> MeterReport<'a> {
-    pub(super) fn new(args: &'a UsageArgs, meter: &'a str) -> Result<Self, UsageError> {
+    pub(super) async fn new(args: &'a UsageArgs, meter: &'a str) -> Result<Self, UsageError> {
         if Measure::named(&args.measure).is_some_and(|measure| measure != Measure::Distinct) {
             return Err(UsageError::MeasureOfIds(args.measure.clone()));
         }
-        let (tenants, request) = args.meter_request(meter, Timestamp::now());
+        let (tenants, mut request) = args.meter_request(meter, Timestamp::now());
+        request.filters.extend(estimates::filter(args, meter).await);
         Ok(Self {
             args,
             tenants,
@@ -134,8 +136,7 @@ impl Report for MeterReport<'_> {
         } else if !exact || seen.is_warned || seen.has_amounts && has_groups {
             return None;
         }
-        let filtered = request.filters.iter().map(|(name, _)| name);
-        let asked = request.by.iter().chain(filtered).chain(&args.of);
+        let asked = args.dimensions().filter(|name| *name != OPEN_DIMENSION);
         if let Some(tenant) = &args.tenant {
             let known = KnownNames::of(client.all_meters_of(tenant.as_str()).await)?;
             return known.unknown_in_meter(&request.meter, asked);

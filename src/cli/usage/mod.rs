@@ -6,6 +6,7 @@
 mod args;
 mod cohort_table;
 mod cohorts;
+mod estimates;
 mod ids;
 mod layout;
 mod meter;
@@ -75,7 +76,7 @@ pub async fn usage(args: &UsageArgs) -> Result<bool, UsageError> {
         None => progress_bar("tenant"),
     };
     let printed = match &args.meter {
-        Some(meter) => print_pages(args, MeterReport::new(args, meter)?, &progress).await,
+        Some(meter) => print_pages(args, MeterReport::new(args, meter).await?, &progress).await,
         None => print_pages(args, IdReport::new(args), &progress).await,
     };
     progress.finish_and_clear();

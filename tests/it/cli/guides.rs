@@ -201,7 +201,9 @@ fn the_retention_job_carries_no_abandoned_estimate_and_spares_running_calls() {
     let told = shell.run("sh retain.sh 2025-07-01 2>&1");
     assert!(!told.contains("open reservations"), "{told}");
     let read = "headcount usage hooli --meter credits --from 2024-06-01 --tz Europe/Berlin --json";
-    assert_eq!(shell.run(&format!("{read} | jq -r .total")), "-58.5\n");
+    assert_eq!(shell.run(&format!("{read} | jq -r .total")), "-62.5\n");
+    let estimates = format!("{read} --where headcount_reserved:true | jq -r .total");
+    assert_eq!(shell.run(&estimates), "4\n");
 }
 
 /// The readings that arrive in a month. Each month, Acme uses 100 tokens, and 3 more arrive

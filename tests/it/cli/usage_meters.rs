@@ -144,7 +144,7 @@ fn mistakes_and_incomplete_answers_fail() {
         (first.clone(), "repeats a page"),
         (problem(403), "incomplete after 1 tenant:"),
     ] {
-        let (url, _) = scripted(vec![first.clone(), second]);
+        let (url, _) = scripted(vec![problem(404), first.clone(), second]);
         let printed = failure(&url, "usage --meter m --by d --format ndjson", why);
         assert!(!printed.contains("\"exact\":true"), "{printed}");
     }
@@ -188,10 +188,78 @@ async fn a_period_may_begin_and_end_at_any_millisecond() {
 
 #[test]
 fn pages_of_groups_are_as_large_as_the_service_allows() {
-    let (url, targets) = scripted(vec![problem(403)]);
+    let (url, targets) = scripted(vec![problem(403); 2]);
     failure(&url, "usage --meter m --by d", "403");
-    let target = targets.recv().expect("a request");
+    let target = targets.iter().nth(1).expect("a request");
     assert!(target.contains("&limit=10000&"), "{target}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn estimates_are_hidden_unless_a_flag_names_their_dimension() {
+    let node = node_with_models().await;
+    let out = |flags: &str| {
+        let done = at(node.url(), &format!("usage --meter cost {MAY} {flags}"));
+        assert!(
+            done.status.success() && done.stderr.is_empty(),
+            "{flags}: {}",
+            done.stderr
+        );
+        done.stdout
+    };
+    let forms = [
+        "a",
+        "a --json",
+        "a --by model",
+        "a --step day --where model:large",
+        "a --measure count",
+        "a --measure max",
+        "a --measure latest",
+        "a --measure distinct --of model",
+        "--by model",
+        "--at-least 4000",
+        "--top 1",
+        "--total",
+        "--total --by model --top 1",
+    ];
+    let (before, digest) = (forms.map(out), out("a --measure digest"));
+    let reserved = "a --where headcount_reserved:true --json";
+    assert_eq!(parsed(&out(reserved))["total"], "0");
+    assert!(out("a --by headcount_reserved").contains("no headcount_reserved"));
+
+    let estimates = ["large", "new"].map(|model| {
+        json!({
+            "tenant": "a", "id": model, "time": "2025-05-02T23:00:00Z", "values": {"cost": 4000},
+            "dimensions": {"model": model, "headcount_reserved": true},
+        })
+        .to_string()
+    });
+    let client = PublicClient::new(node.url()).expect("a URL");
+    let posted = client.post_readings(estimates.join("\n").into(), false);
+    posted.await.expect("accepted");
+    assert_eq!(forms.map(out), before);
+    assert_ne!(out("a --measure digest"), digest);
+    assert_eq!(parsed(&out(reserved))["total"], "8000");
+    assert!(out("a --by headcount_reserved").contains("headcount_reserved=true  8,000"));
+}
+
+#[test]
+fn groups_keep_their_running_total_if_the_meter_has_no_reservations() {
+    let names = |dimensions: &[&str], truncated: bool| {
+        let meters = json!([{"meter": "m", "dimensions": dimensions}]);
+        let answer = json!({"meters": meters, "truncated": truncated, "exact": true});
+        (200, answer)
+    };
+    for (lookup, is_filtered) in [
+        (names(&["d"], false), false),
+        (names(&["d"], true), true),
+        (names(&["d", "headcount_reserved"], false), true),
+        (problem(503), true),
+    ] {
+        let (url, targets) = scripted(vec![lookup, problem(403)]);
+        failure(&url, "usage a --meter m --by d", "403");
+        let target = targets.iter().nth(1).expect("a request");
+        assert_eq!(target.contains("where="), is_filtered, "{target}");
+    }
 }
 
 /// A node whose tenant `a` uses two models on the first day, and one of them on the second.

@@ -22,6 +22,10 @@ const SHORT_STEPS_MAX: usize = 40_000;
 /// Added to the length of a name, for the allocations of a comparison.
 const NAME_OVERHEAD: usize = 8;
 
+/// Marks the estimate of an open reservation. Usage displays filter by this dimension whether or
+/// not a meter has it, so it is never a typo.
+const OPEN_DIMENSION: &str = "headcount_reserved";
+
 /// Meters, with the names of their dimensions.
 type Names = BTreeMap<String, BTreeSet<String>>;
 
@@ -37,11 +41,11 @@ fn shows_all_names(asked: &MeterPageQuery, page: &MeterPage) -> bool {
         let mut groups = tenants().flat_map(|cells| &cells.groups);
         groups.any(|(texts, _)| texts.get(at).is_some_and(|text| !text.is_empty()))
     };
-    let mut filters = asked.filter.values();
+    let mut filters = (asked.filter.iter()).filter(|(name, _)| *name != OPEN_DIMENSION);
     !page.tenants.is_empty()
         && (asked.distinct.is_none() || has_readings())
         && (0..asked.by.len()).all(is_grouped)
-        && filters.all(|texts| !texts.contains("") && has_readings())
+        && filters.all(|(_, texts)| !texts.contains("") && has_readings())
 }
 
 /// The product of two lists' weights is the number of steps to compare all their pairs of names.
@@ -63,7 +67,8 @@ fn suggest<'n>(warning: String, name: &str, known: impl Iterator<Item = &'n Stri
 
 fn dimensions_of(asked: &MeterPageQuery) -> BTreeSet<&String> {
     let counted = asked.distinct.as_ref().map(|of| &of.name);
-    BTreeSet::from_iter(asked.by.iter().chain(asked.filter.keys()).chain(counted))
+    let names = asked.by.iter().chain(asked.filter.keys()).chain(counted);
+    names.filter(|name| *name != OPEN_DIMENSION).collect()
 }
 
 /// Whether building the warnings and freeing the names may take too long for a worker.
