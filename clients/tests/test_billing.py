@@ -452,6 +452,8 @@ def test_two_spellings_of_a_tenant_are_named(shop, other):
     assert "later months wait" in shop.errors
     (shop.home / re.search(r"create the folder (\S+)", shop.errors)[1]).mkdir()
     assert [line["amount"] for line in shop.bill("2025-03-10", *rows)] == ["20.00", "20.00", "100.00"]
+    assert shop.errors == ""
+    assert len(shop.bill("2025-03-10", *rows)) == 3 and shop.errors == ""
 
 
 def test_a_plan_in_another_column_is_named(shop):
@@ -493,6 +495,10 @@ def test_lines_that_0_7_issued_stay_and_their_customers_are_still_billed(shop):
     """The archive has the books and output of release 0.7 on 2025-05-30, with its prices.py, rows and readings."""
     run("tar", "-xzf", ROOT / "clients/tests/releases/billing-0.7.tar.gz", **shop.options)
     run("headcount", "load", "--readings", "readings.ndjson", **shop.options)
+
+    # Each of the two files has only some of the tenants.
+    with (shop.home / "prices.py").open("a") as prices:
+        prices.write('FREE_TENANTS = ["*"]\n')
 
     def bill(name):
         content = (shop.home / f"{name}.csv").read_bytes()

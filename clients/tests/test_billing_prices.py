@@ -153,13 +153,13 @@ def test_unusual_but_exact_prices_are_billed(shop: Shop) -> None:
     assert [line["amount"] for line in lines] == [amount for cost in costs.values() for amount in ["19.99", cost]]
 
 
-def test_tiers_that_could_be_upper_bounds_cause_a_warning(shop: Shop) -> None:
+def test_tiers_that_could_be_upper_bounds_are_refused(shop: Shop) -> None:
     set_prices(shop, own=tokens_at('By("model", {None: [(1000, "0.02"), (999_999_999, "0.01")]})'))
     shop.post("2025-01-10", 1001)
-    lines = shop.bill("2025-02-01", ROW)
-    assert "plan 'own': warning: tokens is free up to 1000" in shop.errors
+    assert shop.bill("2025-02-01", ROW, status=1) == []
+    assert re.search("plan 'own': tokens.* would be free up to 1000", shop.errors)
     shop.edit("prices.py", "None: [", 'None: [(0, "0"), ')
-    assert shop.bill("2025-02-01", ROW) == lines and shop.errors == ""
+    assert amounts(shop.bill("2025-02-01", ROW), "tokens", "quantity") == ["1001 0.02"] and shop.errors == ""
 
 
 def test_a_fee_is_printed_as_a_number_unless_it_was_issued_otherwise(shop: Shop) -> None:

@@ -4,20 +4,25 @@ import argparse
 import csv
 import decimal
 import json
+import os
 import sys
 from datetime import date, datetime
 from pathlib import Path
 from typing import Optional
 
-from books import Books, billed_tenants, timestamp
+from books import Books, billed_tenants
 from invoices import Closing, Line, local
 from issuing import issue
 from months import billing_months
-from price_list import PLANS, check_settings, plan_fault, price_doubts
+from price_list import PLANS, check_settings, plan_fault
+from service import timestamp
 from subscriptions import Subscription, other_spellings, read_histories
+from unbilled import check_manual_closings, unsubscribed
 
 # Python's default of 28 digits would round the largest totals.
 PRECISION_DIGITS = 100
+# The books have user ids and amounts, so only their owner may read them.
+PRIVATE_UMASK = 0o077
 
 
 def warn(tenant: str, message: str) -> None:
@@ -29,10 +34,13 @@ def check_spelling(books: Books, others: set[str], listed: set[str], with_books:
     message = f"the name is also spelled {' and '.join(map(repr, sorted(others)))} in the rows or the books"
     if others and books.tenant not in with_books:
         raise ValueError(f"{message}; use one spelling, or create the folder {books.folder} for a separate customer")
+    if others and not books.closing_paths():
+        books.separate.touch()
+    alike = [Books(books.folder.parent, tenant) for tenant in [books.tenant, *others]]
     if others - with_books:
         warn(books.tenant, f"{message}; months are closed up to that spelling's first row, and later months wait")
-    elif others & listed:
-        warn(books.tenant, f"{message}; each spelling is billed as a separate customer")
+    elif others & listed and not any(each.separate.exists() or not each.closing_paths() for each in alike):
+        warn(books.tenant, f"{message}; each is billed as a customer. If that is right, create {books.separate}")
 
 
 def check_rows(books: Books, history: list[Subscription], closings: list[Closing]) -> None:
@@ -58,18 +66,16 @@ def check_prices() -> None:
     for name, plan in PLANS.items():
         if fault := plan_fault(plan):
             print(f"prices.py: plan {name!r}: {fault}", file=sys.stderr)
-            continue
-        for meter, price in plan.tiers.items():
-            for doubt in price_doubts(price, meter):
-                print(f"prices.py: plan {name!r}: warning: {doubt}", file=sys.stderr)
 
 
 def bill(books: Books, history: list[Subscription], today: date, final_before: Optional[datetime]) -> list[Line]:
     # A closing cannot be undone, so first check the rows against the existing books.
     closings = books.closings()
     check_rows(books, history, closings)
+    check_manual_closings(books, history, closings)
     issue(books, history, closings)
-    books.close_due(history, today, final_before)
+    for message in books.close_due(history, today, final_before):
+        warn(books.tenant, message)
     lines, warnings = issue(books, history, books.closings())
     for message in warnings:
         warn(books.tenant, message)
@@ -88,7 +94,7 @@ def delete_final_entries(root: Path) -> bool:
     return succeeded
 
 
-def main() -> None:
+def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("subscriptions", type=Path, help="CSV with tenant, start, tz, cancelled and optionally plan")
     parser.add_argument("books", type=Path, help="directory with a folder for each tenant")
@@ -99,7 +105,13 @@ def main() -> None:
     args = parser.parse_args()
     if args.final_before and args.final_before.date() > (args.today or date.today()):
         parser.error("--final-before is in the future, and would make every period final")
+    return args
+
+
+def main() -> None:
+    args = parse_arguments()
     decimal.getcontext().prec = PRECISION_DIGITS
+    os.umask(PRIVATE_UMASK)
     check_prices()
     try:
         with_books = billed_tenants(args.books)
@@ -121,12 +133,17 @@ def main() -> None:
             continue
         for line in lines:
             print(json.dumps(line))
-    deletion_failed = args.delete_final_entries and not delete_final_entries(args.books)
+    failed = args.delete_final_entries and not delete_final_entries(args.books)
+    try:
+        errors += unsubscribed(args.books, listed, args.today or date.today())
+    except (OSError, ValueError) as error:
+        print(f"cannot look for tenants without a subscription: {error}", file=sys.stderr)
+        failed = True
     for tenant, message in errors:
         print(f"tenant {tenant!r}: {message}", file=sys.stderr)
     if errors:
         sys.exit(f"not billed: {', '.join(dict(errors))}")
-    if deletion_failed:
+    if failed:
         sys.exit(1)
 
 

@@ -4,7 +4,7 @@ import hashlib
 import json
 import os
 import re
-import subprocess
+from collections.abc import Iterator
 from dataclasses import asdict, dataclass
 from datetime import date, datetime, tzinfo
 from pathlib import Path
@@ -13,9 +13,12 @@ from urllib.parse import quote, unquote
 
 from groups import plan_dimensions
 from invoices import PLACEHOLDER_METER, Closing, GroupBy, Invoices, changes, local
-from months import Billed, billing_months
-from price_list import GROUP_BY, Plan
+from months import Billed, Month, billing_months
+from price_list import FREE_METERS, GROUP_BY, Plan, meter_name, priced_meters
+from service import run, timestamp
 from subscriptions import Subscription
+
+UNPRICED_REMEDY = "To bill such a meter, add it to the customer's plan in prices.py; otherwise add it to FREE_METERS"
 
 
 @dataclass(frozen=True)
@@ -29,13 +32,6 @@ class Pricing:
 
 def billed_tenants(root: Path) -> set[str]:
     return {unquote(folder.name.removeprefix("tenant-")) for folder in root.glob("tenant-*")}
-
-
-def timestamp(text: str) -> datetime:
-    """Parses a date, or a time with an optional offset."""
-    # Before Python 3.11, a fraction needs three or six digits, and Z is no offset.
-    text = re.sub(r"\.\d+", lambda fraction: fraction[0].ljust(7, "0"), text)
-    return datetime.fromisoformat(text.replace("Z", "+00:00"))
 
 
 def final_flags(boundaries: list[str], before: datetime, zone: tzinfo) -> list[str]:
@@ -53,6 +49,26 @@ def final_flags(boundaries: list[str], before: datetime, zone: tzinfo) -> list[s
 
 def group_by(plan: Plan) -> str:
     return ",".join(dict.fromkeys([*GROUP_BY, *plan_dimensions(plan.tiers)]))
+
+
+def closed_meters(plan: Plan, earlier: list[list[str]]) -> list[str]:
+    """The meters of the next closing, given those of each earlier closing."""
+    return list(dict.fromkeys([*(earlier[-1] if earlier else []), *plan.tiers])) or [PLACEHOLDER_METER]
+
+
+def ignored_meters(meters: list[str], earlier: list[list[str]]) -> list[str]:
+    """The known meters that this or an earlier closing lacks. `close` refuses the usage of any further meter."""
+    always_closed = set(map(meter_name, meters)).intersection(*(map(meter_name, each) for each in earlier))
+    return sorted({*priced_meters(), *FREE_METERS} - always_closed)
+
+
+def is_routine(warning: str, month: Month) -> bool:
+    """Whether the rows and plans explain a warning of `close`. Warnings have no codes; an unknown text is shown."""
+    if about := re.match(r'"(.*?)" (bills 0 for|does not count)', warning):
+        is_idle = about[2] == "bills 0 for" and not month.has_fee
+        return is_idle or about[1] not in month.plan.tiers
+    # A plan may price what nobody uses yet. `close` refuses a name that misspells one of the tenant's meters.
+    return warning.startswith("no tenant has the meter ")
 
 
 def write_json(path: Path, content: object) -> None:
@@ -73,6 +89,8 @@ class Books:
         self.folder = root / f"tenant-{quote(tenant, safe='')}"
         self.issued = self.folder / "issued.json"
         self.pricing = self.folder / "pricing.json"
+        # Exists if the operator has confirmed that a similar name is another customer.
+        self.separate = self.folder / "separate"
 
     def closing_paths(self) -> list[Path]:
         return sorted(self.folder.glob("[0-9]*Z"))
@@ -88,7 +106,8 @@ class Books:
             if hashlib.sha256(totals).hexdigest() != manifest["files"]["totals.ndjson"]:
                 raise ValueError("totals.ndjson was changed")
             rows = [json.loads(row) for row in totals.splitlines()]
-            closing = Closing(manifest["from"], manifest["to"], manifest["by"], manifest.get("final_before"), rows)
+            start, end, meters, by = (manifest[field] for field in ["from", "to", "meters", "by"])
+            closing = Closing(start, end, meters, by, manifest.get("final_before"), rows)
         except (KeyError, TypeError, ValueError) as error:
             raise ValueError(f"{path} is damaged ({error}); restore it from a backup") from None
         if manifest.get("tenant") != self.tenant or manifest.get("version") == 1:
@@ -129,22 +148,30 @@ class Books:
                 if timestamp(closing.end) <= timestamp(final_before):
                     (path / "entries.ndjson.gz").unlink(missing_ok=True)
 
-    def close_due(self, history: list[Subscription], today: date, final_before: Optional[datetime]) -> None:
-        """Closes up to each month's end, starting where the books end."""
+    def close_due(self, history: list[Subscription], today: date, final_before: Optional[datetime]) -> Iterator[str]:
+        """Closes up to each month's end, starting where the books end. Yields the warnings."""
         closings = self.closings()
         start = closings[-1].end if closings else str(history[0].start)
         boundaries = [*(closing.start for closing in closings), start]
+        earlier = [closing.meters for closing in closings]
         for month in billing_months(history, today, self.billed(closings)):
             if local(start).date() < month.end <= today:
-                meters = list(month.plan.tiers) or ([PLACEHOLDER_METER] if len(boundaries) == 1 else [])
+                meters = closed_meters(month.plan, earlier)
                 boundaries.append(str(month.end))
-                command = ["headcount", "close", f"--tenant={self.tenant}", f"--tz={history[0].zone}"]
+                command = ["close", f"--tenant={self.tenant}", f"--tz={history[0].zone}"]
                 command += [f"--from={start}", f"--to={month.end}", *(f"--meter={meter}" for meter in meters)]
+                command += [f"--ignore-meter={meter}" for meter in ignored_meters(meters, earlier)]
                 # An empty --by clears the dimensions that the closing would inherit.
                 command += [f"--by={group_by(month.plan)}"]
                 command += final_flags(boundaries, final_before, history[0].zone) if final_before else []
-                if subprocess.run([*command, "--", str(self.folder)], stdout=subprocess.DEVNULL).returncode != 0:
-                    raise ValueError(f"closing the period up to {month.end} failed; see the error above")
+                done = run(*command, "--", str(self.folder))
+                if done.returncode != 0:
+                    remedy = f"\n  {UNPRICED_REMEDY}" if "--ignore-meter" in done.stderr else ""
+                    raise ValueError(f"closing the period up to {month.end} failed: {done.stderr.strip()}{remedy}")
+                for warning in (line.split("warning: ", 1)[-1] for line in done.stderr.splitlines()):
+                    if not is_routine(warning, month):
+                        yield f"closing up to {month.end}: {warning}"
+                earlier.append(meters)
                 start = str(month.end)
 
     def issue(self, invoices: Invoices, pricing: Pricing) -> None:

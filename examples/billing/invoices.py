@@ -28,10 +28,11 @@ NO_PRICE_REMEDY = (
 
 @dataclass(frozen=True)
 class Closing:
-    """`from`, `to`, `by` and `final_before` of closing.json, and the rows of totals.ndjson."""
+    """`from`, `to`, `meters`, `by` and `final_before` of closing.json, and the rows of totals.ndjson."""
 
     start: str
     end: str
+    meters: list[str]
     by: list[str]
     final_before: Optional[str]
     rows: list[dict[str, Any]]

@@ -3,20 +3,24 @@
 import re
 import sys
 import traceback
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Mapping
 from decimal import Context, Decimal, InvalidOperation
 from typing import Optional
 
-from groups import By, Price
+from groups import By
 
 try:
+    import prices
     from prices import DEFAULT_PLAN, GROUP_BY, PLANS, Plan
 except InvalidOperation as error:
     frame = traceback.extract_tb(error.__traceback__)[-1]
     sys.exit(f'prices.py, line {frame.lineno}: write numbers like "1234.50" in this plan: {frame.line}')
 
 # The other modules import these names from here, so that prices.py is always loaded by the lines above.
-__all__ = ["DEFAULT_PLAN", "GROUP_BY", "PLANS", "Plan"]
+__all__ = ["DEFAULT_PLAN", "FREE_METERS", "GROUP_BY", "PLANS", "Plan"]
+# A price list may omit these two.
+FREE_METERS: list[str] = getattr(prices, "FREE_METERS", [])
+FREE_TENANTS: list[str] = getattr(prices, "FREE_TENANTS", [])
 
 # The service's rules for the names of meters and dimensions.
 NAME = r"[^,:/=\x00-\x1f\x7f-\x9f]{1,64}"
@@ -70,15 +74,18 @@ def check_tiers(tiers: object, where: str) -> None:
         if not isinstance(threshold, (int, Decimal)) or exact_number(threshold) is None or threshold < 0:
             raise ValueError(f"{where} has the threshold {threshold!r}; write whole numbers from 0 on, in {TIERS}")
         check_unit_price(price, where)
-    thresholds, prices = {threshold for threshold, _ in pairs}, {price for _, price in pairs}
+    thresholds, unit_prices = {threshold for threshold, _ in pairs}, {price for _, price in pairs}
     has_decimal_thresholds = all(isinstance(each, Decimal) for each in thresholds)
-    has_counting_prices = 0 in prices and all(isinstance(each, int) for each in prices)
+    has_counting_prices = 0 in unit_prices and all(isinstance(each, int) for each in unit_prices)
     if has_decimal_thresholds and has_counting_prices and any(each != int(each) for each in thresholds):
         raise ValueError(f"{where} seems to have its prices before its thresholds; write {TIERS}")
     if len(thresholds) < len(pairs):
         raise ValueError(f"{where} has two tiers with the same threshold; keep one")
     if min(thresholds) > 0 and max(thresholds) >= ENDLESS:
         raise ValueError(f"{where} seems to have upper bounds; write {TIERS}")
+    if min(thresholds) > 0 and len(thresholds) > 1:
+        doubt = f"{where} would be free up to {min(thresholds)}, because thresholds are lower bounds"
+        raise ValueError(f'{doubt}; if that is right, add the tier (0, "0"), and otherwise write {TIERS}')
 
 
 def check_price(price: object, meter: str, where: str) -> None:
@@ -117,13 +124,19 @@ def plan_fault(plan: object) -> Optional[str]:
     return None
 
 
-def price_doubts(price: Price, meter: str) -> Iterator[str]:
-    """Valid tiers without the threshold 0 look the same as upper bounds, so they cause a warning and no fault."""
-    if isinstance(price, By):
-        for inner in price.prices.values():
-            yield from price_doubts(inner, meter)
-    elif len(price) > 1 and (lowest := min(price)[0]) > 0:
-        yield f'{meter} is free up to {lowest}, because thresholds are lower bounds; if that is right, add (0, "0")'
+def meter_name(charge: str) -> str:
+    """The meter without its measure, such as gb for gb:max."""
+    return charge.partition(":")[0]
+
+
+def priced_meters() -> set[str]:
+    """Includes the meters of a plan with a fault, so that the fault stops no other plan's customers."""
+    tables = [plan.tiers for plan in PLANS.values() if isinstance(plan, Plan) and isinstance(plan.tiers, Mapping)]
+    return set(filter(is_name, (meter_name(str(charge)) for tiers in tables for charge in tiers)))
+
+
+def is_free_tenant(tenant: str) -> bool:
+    return any(tenant.startswith(name[:-1]) if name.endswith("*") else tenant == name for name in FREE_TENANTS)
 
 
 def check_settings() -> None:
@@ -132,3 +145,7 @@ def check_settings() -> None:
         raise ValueError('name each plan in PLANS, and DEFAULT_PLAN, with text like "standard"')
     if not is_list(GROUP_BY) or not all(map(is_name, GROUP_BY)):
         raise ValueError(f'GROUP_BY is {GROUP_BY!r}; write a list of dimensions, like ["region", "model"] or []')
+    if not is_list(FREE_METERS) or not all(map(is_name, FREE_METERS)):
+        raise ValueError(f'FREE_METERS is {FREE_METERS!r}; write a list of meters without measures, like ["latency"]')
+    if not is_list(FREE_TENANTS) or not all(isinstance(name, str) for name in FREE_TENANTS):
+        raise ValueError(f'FREE_TENANTS is {FREE_TENANTS!r}; write a list of tenants, like ["demo", "trial-*"]')

@@ -48,3 +48,7 @@ PLANS = {
 DEFAULT_PLAN = "standard"
 # Dimensions for --by in all plans, such as ["region"]. Each group has a line, and goes through the tiers separately.
 GROUP_BY: list[str] = []
+# Meters that no plan prices on purpose, such as ["latency", "credits"]. Any other unpriced meter is an error.
+FREE_METERS: list[str] = []
+# Tenants that need no subscription, such as ["demo", "trial-*"]. Any other tenant with usage needs a row.
+FREE_TENANTS: list[str] = []

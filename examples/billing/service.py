@@ -1,0 +1,54 @@
+"""Runs `headcount`, and finds usage that no closing would bill.
+
+Invariant: a command that fails raises an error with its cause, so a failure never looks like an absence of usage.
+"""
+
+import json
+import re
+import subprocess
+import tempfile
+from collections.abc import Callable
+from datetime import datetime
+from decimal import Decimal
+from typing import Optional
+
+# Neither the estimate of an open reservation nor a carried balance is ever billed.
+BILLABLE = ["--where=headcount_reserved:", "--where=carry:"]
+
+
+def timestamp(text: str) -> datetime:
+    """Parses a date, or a time with an optional offset."""
+    # Before Python 3.11, a fraction needs three or six digits, and Z is no offset.
+    text = re.sub(r"\.\d+", lambda fraction: fraction[0].ljust(7, "0"), text)
+    return datetime.fromisoformat(text.replace("Z", "+00:00"))
+
+
+def run(*arguments: str) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(["headcount", *arguments], capture_output=True, encoding="utf-8")
+
+
+def tenants() -> list[str]:
+    done = run("export", "--format=ndjson", "--consistency=strong")
+    if done.returncode != 0:
+        raise ValueError(done.stderr.strip())
+    return [json.loads(line)["tenant"] for line in done.stdout.split("\n") if line]
+
+
+def used_meter(tenant: str, is_wanted: Callable[[str], bool], start: Optional[datetime], end: str) -> Optional[str]:
+    """A wanted meter that the tenant used in the period. Reads from the newest reading on, until it finds one."""
+    # The start is not a flag, because it may have expired.
+    command = ["headcount", "readings", "--format=ndjson", "--order=desc", "--consistency=strong", f"--to={end}"]
+    with tempfile.TemporaryFile("w+", encoding="utf-8") as errors:
+        with subprocess.Popen([*command, *BILLABLE, "--", tenant], stdout=subprocess.PIPE, stderr=errors) as listing:
+            for reading in map(json.loads, listing.stdout or []):
+                is_earlier = start is not None and timestamp(reading["time"]) < start
+                # A cancelled reservation has only zeros, and no dimensions.
+                used = (meter for meter, value in reading["values"].items() if Decimal(value) or reading["dimensions"])
+                meter = next(filter(is_wanted, used), None)
+                if is_earlier or meter:
+                    listing.kill()
+                    return None if is_earlier else meter
+        if listing.returncode != 0:
+            errors.seek(0)
+            raise ValueError(f"cannot list the readings: {errors.read().strip()}")
+    return None
