@@ -79,7 +79,7 @@ def test_correction_after_forgetting_is_billed(shell: Shell, revision: int, is_p
     shell.post(original)
     shell.run(CHECK)
     shell.post(reading("a", revision + 1, ALIAS, tokens=900))
-    shell.run("headcount close books --to 2025-08-01\n" + CHECK)
+    shell.run("headcount close books --to 2025-08-01 --ignore-meter cost\n" + CHECK)
     assert shell.run("jq -r '.tenant, .value' books/2025-08*/totals.ndjson").split() == ["acme", "7", "zeta", "900"]
 
 

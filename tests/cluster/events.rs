@@ -51,7 +51,7 @@ async fn events_and_readings_survive_a_kill_and_a_lost_disk_in_partitions() {
     // The load goes on to correct, move and void the readings of the first closing.
     let (books, to) = (TempDir::new().expect("made"), ORIGIN_S + 3 * QUARTER_S);
     let flags = format!(
-        "--meter a --by model --from {ORIGIN_S} --to {}",
+        "--meter a --ignore-other-meters --by model --from {ORIGIN_S} --to {}",
         ORIGIN_S + 1
     );
     let first = close(&mut cluster, books.path(), &flags);

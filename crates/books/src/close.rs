@@ -33,7 +33,7 @@ use crate::names::Names;
 use crate::schedule::expiry;
 use crate::schedule::periods::Periods;
 use crate::schedule::plan::{Plan, Request};
-use crate::service::{PARALLEL_MAX, Service};
+use crate::service::{PARALLEL_MAX, Question, Service};
 
 /// How many tenants may be buffered while an earlier, large tenant is still being closed.
 const AHEAD_MAX: usize = 64;
@@ -133,10 +133,9 @@ pub async fn close_within(
         }
         Plan::Repeat(number) => {
             let closing = closings.swap_remove(number);
-            let is_ignored = options.request.asks_beyond(&closing.manifest);
-            if is_ignored || options.recheck || options.refund_missing {
-                let why = "this period is closed already, so --meter, --stop-meter, \
-                           --ignore-meter, --by, --recheck and --refund-missing change nothing";
+            if options.recheck || options.refund_missing {
+                let why = "this period is closed already, so --recheck and --refund-missing change \
+                           nothing";
                 on_event(Event::Warning(why));
             }
             Ok(closing)
@@ -144,7 +143,7 @@ pub async fn close_within(
     }
 }
 
-/// Reads the service's digests and meters, and warns of usage that would be missed or billed twice.
+/// Reads the service's digests and meters, and refuses to miss usage or to bill it twice.
 async fn survey(
     service: &Service,
     new: &Manifest,
@@ -153,26 +152,26 @@ async fn survey(
     horizon: Option<Timestamp>,
     on_event: &OnEvent,
 ) -> Result<(Survey, Names), Error> {
+    let overlaps = neighbours::check(&options.folder, &new.tenants, periods.open())?;
     on_event(Event::Stage("comparing digests"));
     let survey = Survey::read(service, &new.tenants, periods).await?;
+    // The survey has shown that the key may read at all.
+    if let Some(meter) = periods.meters().next() {
+        let question = Question {
+            meter,
+            measure: Aggregate::Count,
+            span: [&new.period.from, &new.period.to],
+        };
+        service.check_key(&new.tenants, question).await?;
+    }
     let since = horizon.unwrap_or(Timestamp::UNIX_EPOCH);
     let mut names = Names::read(service, &new.tenants, survey.tenants.keys(), since).await?;
-    unbilled::divide_if_crowded(service, new, &mut names).await?;
+    unbilled::divide_if_crowded(service, new, periods, &mut names).await?;
     meter_checks::confirm_billed(service, periods, &mut names).await?;
-    let warnings = [
-        meter_checks::check_names(service, &new.tenants, periods, &names).await?,
-        meter_checks::added(periods),
-        meter_checks::ignored_but_billed(&new.period, &options.request.ignored_meters),
-        unbilled::warnings(service, new, &names).await?,
-        neighbours::warnings(&options.folder, &new.tenants, periods.open()),
-    ];
-    warnings
-        .iter()
-        .flatten()
-        .for_each(|text| on_event(Event::Warning(text)));
-    if survey.measure != Aggregate::Digest {
-        let why = "the service has no digests, so all open periods are listed again; upgrade it";
-        on_event(Event::Warning(why));
+    let doubts = meter_checks::check_names(service, &new.tenants, periods, &names).await?;
+    unbilled::check(service, new, periods, &names).await?;
+    for warning in doubts.iter().chain(&overlaps) {
+        on_event(Event::Warning(warning));
     }
     Ok((survey, names))
 }
@@ -193,7 +192,6 @@ fn vanished(names: &Names, periods: &Periods, balances: &Balances) -> BTreeSet<S
 struct Collector<'a> {
     manifest: Manifest,
     unfinished: Unfinished,
-    makes_final: bool,
     /// Whether a period that is read becomes final, so that no later closing can complete it.
     is_last_read: bool,
     losses: Vec<String>,
@@ -255,7 +253,7 @@ impl Collector<'_> {
         if !self.losses.is_empty() {
             return Err(Error::Lost(self.losses));
         } else if !self.vanished.is_empty() {
-            if self.makes_final && !refund_missing {
+            if !refund_missing {
                 return Err(Error::NoBilledMeter);
             }
             (self.on_event)(Event::Warning(&format!("{NO_BILLED_METER}; check --url")));
@@ -321,7 +319,7 @@ async fn close_once(
     {
         on_event(Event::Warning(&warning));
     }
-    let (previous, folder) = (closed.last().copied(), options.folder.as_path());
+    let folder = options.folder.as_path();
     let (survey, names) = survey(service, &manifest, &periods, options, horizon, on_event).await?;
     on_event(Event::Stage("reading the books"));
     let mut unfinished = Unfinished::begin((!options.dry_run).then_some(folder))?;
@@ -336,7 +334,6 @@ async fn close_once(
     let indexes = if tasks.is_empty() { &[] } else { &indexes[..] };
     let accounts = Accounts::sort(indexes, |tenant| tasks.contains_key(tenant), &scratch)?;
     let mut collector = Collector {
-        makes_final: manifest.final_before != previous.and_then(|last| last.final_before.clone()),
         is_last_read: manifest.is_final(&periods[periods.open.start].to),
         manifest,
         unfinished,

@@ -9,6 +9,8 @@ use headcount_client::{ClientError, ReadError};
 use jiff::Timestamp;
 use thiserror::Error;
 
+use crate::format::manifest::Tenants;
+
 /// The maximum number of losses in an error. The run stops there, because with a wrong URL every
 /// reading looks lost.
 pub(crate) const LOSSES_MAX: usize = 100;
@@ -53,12 +55,26 @@ pub enum Error {
          run the command again later, or without --final-before"
     )]
     Busy(String),
-    /// The service has none of the billed meters, and the closing would make periods final.
+    /// The service has none of the billed meters, although final periods have usage.
     #[error(
-        "{NO_BILLED_METER}, so no period can become final, and nothing was closed. Check --url. If \
-         the service is right, --refund-missing closes the period anyway, which cannot be undone"
+        "{NO_BILLED_METER}, so nothing was closed. Check --url. If the service is right, \
+         --refund-missing closes the period anyway, which cannot be undone"
     )]
     NoBilledMeter,
+    /// Meters that are neither billed nor ignored have usage, or may have. Each string names some.
+    #[error(
+        "usage would stay unbilled, so nothing was closed. Bill a meter with --meter, or declare \
+         it free with --ignore-meter; --ignore-other-meters declares all other meters free. The \
+         books remember these flags. This closing would omit:\n  {}",
+        .0.join("\n  ")
+    )]
+    Unbilled(Vec<String>),
+    /// The service would hide some of the folder's tenants from the key.
+    #[error(
+        "the key may read only some tenants, but these books are of {0}, so nothing was closed; \
+         use a key that reads them all, or a folder with the key's --prefix or --tenant"
+    )]
+    RestrictedKey(Tenants),
     /// A period that is closed, but not final, begins before the service's horizon.
     #[error(
         "readings before {horizon} have expired, but their periods are not final in these books, \

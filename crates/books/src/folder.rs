@@ -1,11 +1,12 @@
 //! The folder of closings: reads and checks them, and adds one atomically.
 //!
 //! Invariant: a closing gets its name by a rename, after its files are synced, and while the folder
-//! is locked. Until then its name begins with a dot.
+//! is locked. Until then its name begins with a dot. Only its owner can ever read it.
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, DirBuilder, File, Permissions, TryLockError};
 use std::io::{self, BufRead, BufReader, BufWriter, ErrorKind, Write};
 use std::ops::Range;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use data_encoding::HEXLOWER;
@@ -32,6 +33,11 @@ const UNFINISHED: &str = ".unfinished-";
 /// Keeps git from converting the line ends in closings, which would change their hashes.
 const GIT_ATTRIBUTES: (&str, &str) = (".gitattributes", "*Z/* -text");
 const BUFFER_BYTES: usize = 256 << 10;
+/// Closings have the ids and dimensions of readings, so they are as private as a data directory.
+const DIRECTORY_MODE: u32 = 0o700;
+/// Prevents accidental edits too: saving `totals.csv` from a spreadsheet would change its hash and
+/// block all later closings.
+const FILE_MODE: u32 = 0o400;
 
 /// A closing on disk.
 #[derive(Debug)]
@@ -149,7 +155,7 @@ pub(crate) fn read(folder: &Path) -> Result<Vec<Closing>, Error> {
     Ok(closings)
 }
 
-fn is_name_of_closing(name: &str) -> bool {
+pub(crate) fn is_name_of_closing(name: &str) -> bool {
     name.replace(|character: char| character.is_ascii_digit(), "0") == "0000-00-00T000000.000Z"
 }
 
@@ -159,7 +165,9 @@ fn sync(path: &Path) -> Result<(), Error> {
 
 /// Creates the folder if needed, locks it, and deletes the unfinished closings of killed runs.
 pub(crate) fn lock(folder: &Path) -> Result<File, Error> {
-    fs::create_dir_all(folder).at(folder)?;
+    let mut builder = DirBuilder::new();
+    builder.recursive(true).mode(DIRECTORY_MODE);
+    builder.create(folder).at(folder)?;
     let lock = File::open(folder).at(folder)?;
     match lock.try_lock() {
         Err(TryLockError::WouldBlock) => return Err(Error::Locked(folder.to_owned())),
@@ -199,9 +207,7 @@ impl Unfinished {
     pub(crate) fn begin(folder: Option<&Path>) -> Result<Self, Error> {
         let parent = folder.map_or_else(std::env::temp_dir, Path::to_owned);
         let mut builder = tempfile::Builder::new();
-        if folder.is_none() {
-            builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
-        }
+        builder.permissions(Permissions::from_mode(DIRECTORY_MODE));
         let dir = builder.prefix(UNFINISHED).tempdir_in(&parent).at(&parent)?;
         Ok(Self {
             entries: create(dir.path(), ENTRIES)?,
@@ -312,14 +318,6 @@ fn keep_line_ends(folder: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// Prevents accidental edits: saving `totals.csv` from a spreadsheet would change its hash and
-/// block all later closings.
-fn make_read_only(path: &Path) -> io::Result<()> {
-    let mut permissions = path.metadata()?.permissions();
-    permissions.set_readonly(true);
-    fs::set_permissions(path, permissions)
-}
-
 fn publish(dir: TempDir, folder: &Path, name: &str) -> Result<PathBuf, Error> {
     for path in HASHED
         .into_iter()
@@ -327,7 +325,7 @@ fn publish(dir: TempDir, folder: &Path, name: &str) -> Result<PathBuf, Error> {
         .map(|name| dir.path().join(name))
     {
         // Some network file systems have no permissions.
-        let _ = make_read_only(&path);
+        let _ = fs::set_permissions(&path, Permissions::from_mode(FILE_MODE));
         sync(&path)?;
     }
     sync(dir.path())?;

@@ -22,7 +22,7 @@ mod service;
 mod sort;
 mod spool;
 
-pub use bill::reservations::OPEN_DIMENSION;
+pub use bill::memos::OPEN_DIMENSION;
 pub use close::{Event, Options, close, close_within};
 pub use error::Error;
 pub use folder::Closing;
@@ -47,6 +47,9 @@ pub fn fuzz(bytes: &[u8]) {
     if let Ok(line) = decode(bytes) {
         let mut again = Vec::new();
         line.entry().encode("t", &mut again);
+        assert_eq!(decode(&again).as_ref(), Ok(&line));
+        again.clear();
+        line.entry().encode_as_memo("t", &mut again);
         assert_eq!(decode(&again), Ok(line));
     }
     if let Ok(record) = serde_json::from_slice::<format::index::Record>(bytes) {

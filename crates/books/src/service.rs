@@ -11,7 +11,7 @@ use headcount_client::{
     Client, ClientError, MeterNames, MeterRequest, MeterTenants, PublicClient, ReadError,
     ReadingLookup, ReadingsPage, ReadingsRequest, Retries, TenantsRequest, UsageRequest,
 };
-use headcount_model::{Aggregate, Decimal};
+use headcount_model::{Aggregate, Decimal, TENANT_CHARS_MAX};
 use jiff::Timestamp;
 
 use crate::error::Error;
@@ -27,6 +27,8 @@ const LOOKUP_BYTES_MAX: usize = 4 << 10;
 const PAGE_TENANTS_MAX: usize = 1_000;
 /// The default end of a period would miss readings dated ahead.
 const END_OF_TIME: &str = "9999-01-01T00:00:00Z";
+/// Follows a folder's prefix in the name of a tenant that no key is meant for.
+const IMPROBABLE_NAME: &str = "¤headcount-close";
 
 pub(crate) struct Service {
     client: Client,
@@ -140,6 +142,26 @@ impl Service {
         answer.exact.then_some(()).ok_or(Error::NotExact)?;
         let parsed = answer.expired_before.map(|text| text.parse()).transpose();
         parsed.map_err(|why| ClientError::Unexpected(format!("the horizon: {why}")).into())
+    }
+
+    /// Fails unless the key reads every possible tenant of a prefix. A list silently omits the
+    /// tenants that a key may not read, but a read of one such tenant is refused.
+    pub(crate) async fn check_key(
+        &self,
+        tenants: &Tenants,
+        question: Question<'_>,
+    ) -> Result<(), Error> {
+        let Tenants::Prefix(prefix) = tenants else {
+            return Ok(());
+        };
+        let name = prefix.chars().chain(IMPROBABLE_NAME.chars());
+        let tenant = Tenants::Tenant(name.take(TENANT_CHARS_MAX).collect());
+        match self.totals(&tenant, question, |_, _| {}).await {
+            Err(Error::Service(ClientError::Refused { status: 403, .. })) => {
+                Err(Error::RestrictedKey(tenants.clone()))
+            }
+            read => read,
+        }
     }
 
     /// Calls `each` with the total of a single tenant, or of every selected tenant with the meter.

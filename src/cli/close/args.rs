@@ -37,9 +37,14 @@ pub struct CloseArgs {
     /// Its earlier periods are still adjusted, and a later --meter resumes it. Repeatable.
     #[arg(long = "stop-meter", value_name = "TEXT")]
     pub stopped_meters: Vec<String>,
-    /// Do not warn that this meter has unbilled usage, in this or later closings. Repeatable.
+    /// Meter that is free in every period that does not bill it, in this and later closings. Usage
+    /// of a meter that is neither billed nor ignored stops a closing. Repeatable.
     #[arg(long = "ignore-meter", value_name = "NAME", value_parser = ignored_meter)]
     pub ignored_meters: Vec<String>,
+    /// Treat every meter that is not billed as free, in this and all later closings, including
+    /// meters that appear later.
+    #[arg(long)]
+    pub ignore_other_meters: bool,
     /// After this closing, stop adjusting the periods that end on or before DATE. DATE must be the
     /// end of this or an earlier closing; a date before the first period makes nothing final.
     /// Expired periods become final unread. This cannot be undone.
@@ -129,6 +134,7 @@ impl CloseArgs {
                 stopped_meters: self.stopped_meters.clone(),
                 by: self.by.as_ref().map(named),
                 ignored_meters: self.ignored_meters.clone(),
+                ignores_other_meters: self.ignore_other_meters,
                 final_before: self.final_before.clone(),
             },
             recheck: self.recheck,

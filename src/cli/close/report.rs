@@ -27,18 +27,9 @@ pub(super) fn caution(text: &str, json: bool) {
     warn(&format!("{prefix}{text}"), json);
 }
 
-/// Warnings about the tenants that the manifest lists as erased, busy or missing data.
+/// Warnings about the tenants that the manifest lists as busy or missing data.
 pub(super) fn warnings(manifest: &Manifest) -> Vec<String> {
-    let Manifest {
-        erased,
-        busy,
-        missing,
-        ..
-    } = manifest;
-    let erased = (!erased.is_empty()).then(|| {
-        let erased = names(erased.iter());
-        format!("erased, so what is billed is final, and nothing is refunded: {erased}")
-    });
+    let Manifest { busy, missing, .. } = manifest;
     let busy = (!busy.is_empty()).then(|| {
         let busy = names(busy.iter());
         format!("still changing, so closed as last read; the next closing has the rest: {busy}")
@@ -47,7 +38,7 @@ pub(super) fn warnings(manifest: &Manifest) -> Vec<String> {
         let missing = names(missing.iter());
         format!("billed as the service has it now, by --refund-missing: {missing}")
     });
-    [erased, busy, missing].into_iter().flatten().collect()
+    [busy, missing].into_iter().flatten().collect()
 }
 
 /// Prints lines until one can't be read or written. Returns whether all were written.
@@ -156,7 +147,9 @@ fn print_table(closing: &Closing, heading: &str, is_adjustment: bool) -> Result<
 }
 
 pub(super) fn print_tables(closing: &Closing, is_dry_run: bool) -> Result<bool, Error> {
-    let Manifest { period, tz, .. } = &closing.manifest;
+    let Manifest {
+        period, tz, erased, ..
+    } = &closing.manifest;
     // Point out a first closing, because a mistyped path starts new books.
     let first = closing
         .manifest
@@ -175,8 +168,13 @@ pub(super) fn print_tables(closing: &Closing, is_dry_run: bool) -> Result<bool, 
     let final_before = closing.manifest.final_before.as_deref();
     let footer =
         final_before.map(|end| format!("Periods before {} are final.\n", date(end).unwrap_or(end)));
+    let erased = (!erased.is_empty()).then(|| {
+        let erased = names(erased.iter());
+        format!("Erased, so what is billed is final, and nothing is refunded: {erased}\n")
+    });
     Ok((is_dry_run || print(&place))
         && print_table(closing, &heading, false)?
         && print_table(closing, "Adjustments", true)?
+        && print(&erased.unwrap_or_default())
         && print(&footer.unwrap_or_default()))
 }

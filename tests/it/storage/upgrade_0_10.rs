@@ -157,6 +157,29 @@ async fn the_books_adjust_their_billed_reservation_once_it_is_settled() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_books_refund_their_billed_reservation_at_a_sweep_and_bill_no_further_one() {
+    let service = Upgraded::from(RELEASE, "backup");
+    let version = |id: &str, revision: u64, tokens: u64, dimensions: Value| {
+        json!({
+            "tenant": "acme", "id": id, "revision": revision, "time": "2025-05-02T12:00:00Z",
+            "values": {"tokens": tokens}, "dimensions": dimensions,
+        })
+    };
+    let open = json!({"headcount_reserved": "true", "model": "large", "user": "u8"});
+    post(&service.node, "/readings", version("late", 0, 9_000, open)).await;
+    assert_eq!(close(&service, "--to 2025-05-04"), [""; 0]);
+    let swept = ["open", "late"].map(|id| version(id, 1, 0, json!({})));
+    post(&service.node, "/readings", json!(swept)).await;
+    let expected = [
+        "05-02 acme tokens large -4000",
+        "05-02 acme tokens:distinct:user -1",
+        "05-02 acme tokens:max -3900",
+    ];
+    assert_eq!(close(&service, "--to 2025-05-05"), expected);
+    assert_eq!(close(&service, "--to 2025-05-06 --recheck"), [""; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_books_bill_nothing_again_from_a_backup_of_the_same_moment() {
     for source in ["backup", "whole.backup"] {
         let service = Upgraded::from(RELEASE, source);

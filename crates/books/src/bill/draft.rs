@@ -10,7 +10,6 @@ use headcount_model::ItemHash;
 
 use super::accounts::Booked;
 use super::diff::Doubt;
-use super::reservations;
 use super::stretch::{Divider, Stretch};
 use super::tally::Tally;
 use crate::format::entries::{BLOCK_BYTES, Header};
@@ -26,8 +25,8 @@ pub(crate) struct Draft {
     pub records: Vec<Record>,
     /// The results of [`Tally::uncounted`] for all periods.
     pub uncounted: Vec<(String, i64)>,
-    /// How many open reservations the draft bills.
-    pub open_reservations: i64,
+    /// The result of [`Tally::reported`] for the new period.
+    pub reported: Vec<String>,
 }
 
 impl Draft {
@@ -37,7 +36,7 @@ impl Draft {
             totals: Spool::new(scratch),
             records: Vec::new(),
             uncounted: Vec::new(),
-            open_reservations: 0,
+            reported: Vec::new(),
         }
     }
 
@@ -75,15 +74,21 @@ pub(crate) struct PeriodDraft<'a> {
 
 impl PeriodDraft<'_> {
     /// Adds a line. `loss` is the data loss, if any, that the line accepts.
-    pub(crate) fn add(&mut self, line: &Entry<'_>, loss: Option<Doubt>) -> io::Result<()> {
+    pub(crate) fn add(
+        &mut self,
+        line: &Entry<'_>,
+        tally: &Tally<'_>,
+        loss: Option<Doubt>,
+    ) -> io::Result<()> {
         let stretch = Some(self.divider.assign(line.time_ms));
         if self.lines.len() >= BLOCK_BYTES || stretch != self.record.stretch {
             self.end_block()?;
             self.record.stretch = stretch;
         }
-        line.encode(&self.record.tenant, &mut self.lines);
-        if line.sign > 0 && reservations::is_open(line) {
-            self.draft.open_reservations += 1;
+        if tally.is_memo(line) {
+            line.encode_as_memo(&self.record.tenant, &mut self.lines);
+        } else {
+            line.encode(&self.record.tenant, &mut self.lines);
         }
         let hash = || line.id.as_deref().map(ItemHash::of_id);
         if line.voided {
@@ -149,6 +154,9 @@ impl PeriodDraft<'_> {
     /// Writes the totals. Each listed stretch must have ended.
     pub(crate) fn finish(mut self, tally: Tally<'_>) -> io::Result<()> {
         self.draft.uncounted.extend(tally.uncounted());
+        if self.blank.period == self.blank.closing {
+            self.draft.reported.extend(tally.reported());
+        }
         let mut last = self.records.pop().unwrap_or_else(|| self.blank.clone());
         let totals = &mut self.draft.totals;
         let start = totals.bytes();

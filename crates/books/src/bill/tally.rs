@@ -11,7 +11,7 @@ use headcount_model::{Decimal, Digest, EntryHasher, ItemHash};
 
 use super::accounts::Booked;
 use super::diff::Effect;
-use super::reservations;
+use super::memos::{self, Billable};
 use super::stretch::hour_of;
 use crate::format::charge::Measure;
 use crate::format::index::{Digests, Record};
@@ -56,6 +56,7 @@ struct Meter<'a> {
 
 pub(crate) struct Tally<'a> {
     period: &'a Period,
+    billable: Billable,
     meters: BTreeMap<&'a str, Meter<'a>>,
     hasher: EntryHasher,
     group: String,
@@ -74,7 +75,7 @@ impl Amounts {
 }
 
 impl<'a> Tally<'a> {
-    pub(crate) fn new(period: &'a Period) -> Self {
+    pub(crate) fn new(period: &'a Period, billable: Billable) -> Self {
         let mut meters = BTreeMap::<_, Meter<'_>>::new();
         for charge in period.charges() {
             let state = match charge.measure {
@@ -95,10 +96,16 @@ impl<'a> Tally<'a> {
         }
         Self {
             period,
+            billable,
             meters,
             hasher: EntryHasher::default(),
             group: String::new(),
         }
+    }
+
+    /// Whether the entry adds to the digests, but to no measure.
+    pub(crate) fn is_memo(&self, entry: &Entry<'_>) -> bool {
+        self.billable.is_memo(entry)
     }
 
     /// Adds an entry of a stretch that was listed.
@@ -129,7 +136,8 @@ impl<'a> Tally<'a> {
             self.group.push(END);
         }
         for &(ref name, value) in &entry.values {
-            let Some(meter) = self.meters.get_mut(&**name) else {
+            let is_billable = self.billable.has_value(entry, name, value);
+            let Some(meter) = self.meters.get_mut(&**name).filter(|_| is_billable) else {
                 continue;
             };
             meter.count += i64::from(effect.sign);
@@ -147,7 +155,7 @@ impl<'a> Tally<'a> {
                         seen,
                         uncounted,
                     } => match entry.dimension(dimension) {
-                        "" if reservations::is_cancelled(entry) => {}
+                        "" if memos::is_cancelled(entry) => {}
                         "" => *uncounted += i64::from(effect.sign),
                         text => seen.extend(effect.is_kept.then(|| ItemHash::of_id(text))),
                     },
@@ -206,6 +214,13 @@ impl<'a> Tally<'a> {
             }
             _ => None,
         })
+    }
+
+    /// The `latest` charges that have a reading.
+    pub(crate) fn reported(&self) -> impl Iterator<Item = String> {
+        let charges = self.meters.values().flat_map(|meter| &meter.charges);
+        let reported = charges.filter(|(_, state)| matches!(state, State::Latest(Some(_))));
+        reported.map(|(&charge, _)| charge.to_owned())
     }
 
     /// Returns the period's rows, and adds the changes in measures to `record`.

@@ -1,11 +1,12 @@
 //! Compares what a closing bills with the meters that its tenants have.
 //!
 //! Invariant: a mistyped name would bill nothing, so it is refused, however many names the tenants
-//! have.
+//! have. One tenant may lack a name for good reasons, so its folder is refused only for a near
+//! miss.
 
 use headcount_model::{Aggregate, Decimal};
 
-use crate::bill::reservations::OPEN_DIMENSION;
+use crate::bill::memos::{CARRY_DIMENSION, OPEN_DIMENSION};
 use crate::error::Error;
 use crate::format::charge::{Charge, Measure};
 use crate::format::manifest::{Period, Tenants};
@@ -14,39 +15,58 @@ use crate::schedule::periods::Periods;
 use crate::service::{Question, Service};
 
 const METER_FLAG: &str = "--meter";
+/// A near miss has at most this many edits, and at most one for every three characters.
+const TYPOS_MAX: usize = 2;
 
-fn nearest<'n>(name: &str, known: impl Iterator<Item = &'n String>) -> String {
-    let distance =
-        |other: &&String| strsim::osa_distance(&name.to_lowercase(), &other.to_lowercase());
-    known
-        .min_by_key(distance)
-        .map(|other| format!(" (the nearest is {other:?})"))
-        .unwrap_or_default()
+fn distance(name: &str, other: &str) -> usize {
+    strsim::osa_distance(&name.to_lowercase(), &other.to_lowercase())
 }
 
-/// Describes the meter or dimension if no tenant has it, and suggests the nearest name.
-fn unknown(names: &Names, named: &Named<'_>) -> Option<String> {
-    let (meter, dimension) = (named.meter, named.dimension);
-    if !names.has_meter(meter) {
-        return Some(format!("meter {meter:?}{}", nearest(meter, names.meters())));
-    }
-    let name = dimension.filter(|name| names.dimensions(meter).all(|known| known != name))?;
-    Some(format!(
-        "dimension {name:?} in the meter {meter:?}{}",
-        nearest(name, names.dimensions(meter))
-    ))
+fn is_near_miss(name: &str, other: &str) -> bool {
+    distance(name, other) <= TYPOS_MAX.min(name.chars().count() / 3)
 }
 
 /// A meter or dimension that a flag names.
 struct Named<'a> {
     flag: &'static str,
-    meter: &'a str,
-    dimension: Option<&'a str>,
+    name: &'a str,
+    /// The meters of which one should have the dimension. Empty if the name is a meter's.
+    within: Vec<&'a str>,
+    /// Whether the previous period had the name too, so that its readings may just have expired.
+    is_inherited: bool,
+}
+
+impl Named<'_> {
+    /// The names that the tenants have in this place.
+    fn known<'n>(&'n self, names: &'n Names) -> Vec<&'n String> {
+        if self.within.is_empty() {
+            return names.meters().collect();
+        }
+        let meters = self.within.iter();
+        meters.flat_map(|meter| names.dimensions(meter)).collect()
+    }
+
+    fn is_known(&self, names: &Names) -> bool {
+        self.known(names).iter().any(|known| *known == self.name)
+    }
+
+    /// Describes the name, and suggests the nearest that the tenants have.
+    fn describe(&self, names: &Names) -> String {
+        let (name, known) = (self.name, self.known(names).into_iter());
+        let nearest = known.min_by_key(|other| distance(name, other));
+        let hint = nearest.map_or_else(String::new, |other| format!(" (the nearest is {other:?})"));
+        match self.within[..] {
+            [] => format!("meter {name:?}{hint}"),
+            [meter] => format!("dimension {name:?} in the meter {meter:?}{hint}"),
+            _ => format!("dimension {name:?} in any billed sum{hint}"),
+        }
+    }
 }
 
 /// Whether the meter has any dimension that the sender chose.
 fn has_dimensions(names: &Names, meter: &str) -> bool {
-    names.dimensions(meter).any(|name| name != OPEN_DIMENSION)
+    let mut dimensions = names.dimensions(meter);
+    dimensions.any(|name| name != OPEN_DIMENSION && name != CARRY_DIMENSION)
 }
 
 /// Looks up the billed meters, and the dimensions that flags name, where a list may lack them.
@@ -86,35 +106,30 @@ async fn read_all(service: &Service, periods: &Periods, own: &Names) -> Result<N
 /// The names in the newly added charges and in `--by`.
 fn named<'a>(periods: &'a Periods, names: &Names) -> Vec<Named<'a>> {
     let (period, mut all) = (&periods[periods.newest()], Vec::new());
-    let is_in_billed_sum = |name: &String| {
-        let mut sums = (period.charges()).filter(|charge| charge.measure == Measure::Sum);
-        sums.any(|charge| names.dimensions(charge.meter).any(|known| known == name))
-    };
-    for Charge {
-        text,
-        meter,
-        measure,
-    } in period.charges()
-    {
-        let mut add = |flag, dimension| {
-            all.push(Named {
-                flag,
-                meter,
-                dimension,
-            })
+    let is_added = |charge: &Charge<'_>| periods.last_billed(charge.text).is_none();
+    for Charge { meter, measure, .. } in period.charges().filter(is_added) {
+        let (name, within) = match measure {
+            Measure::Distinct(name) if names.has_meter(meter) => (name, vec![meter]),
+            _ => (meter, Vec::new()),
         };
-        match measure {
-            _ if periods.last_billed(text).is_some() => {}
-            Measure::Distinct(name) => add(METER_FLAG, Some(name)),
-            Measure::Sum | Measure::Max | Measure::Latest => add(METER_FLAG, None),
-        }
-        if measure == Measure::Sum && has_dimensions(names, meter) {
-            period.by.iter().for_each(|name| add("--by", Some(name)));
-        } else if measure == Measure::Sum && names.may_lack_dimensions(meter) {
-            // The meter may have no dimensions at all, so a name that another sum has is no typo.
-            let unmatched = period.by.iter().filter(|name| !is_in_billed_sum(name));
-            unmatched.for_each(|name| add("--by", Some(name)));
-        }
+        all.push(Named {
+            flag: METER_FLAG,
+            name,
+            within,
+            is_inherited: false,
+        });
+    }
+    let sums = (period.charges()).filter(|charge| charge.measure == Measure::Sum);
+    let sums = Vec::from_iter(sums.map(|charge| charge.meter));
+    // Without any dimension, no spelling could group the sums.
+    if (sums.iter()).any(|meter| has_dimensions(names, meter) || names.may_lack_dimensions(meter)) {
+        let previous = periods.newest().checked_sub(1).map(|last| &periods[last]);
+        all.extend(period.by.iter().map(|name| Named {
+            flag: "--by",
+            name,
+            within: sums.clone(),
+            is_inherited: previous.is_some_and(|last| last.by.contains(name)),
+        }));
     }
     all
 }
@@ -145,6 +160,39 @@ async fn has_only_zeros(
     Ok(true)
 }
 
+/// Judges a name that `all` lacks: the names of the folder's tenants, `own`, and of any others that
+/// were consulted. Returns a warning if the name may be right.
+fn judge(
+    named: &Named<'_>,
+    (tenants, period): (&Tenants, &Period),
+    own: &Names,
+    all: &Names,
+) -> Result<Option<String>, Error> {
+    let (flag, what) = (named.flag, named.describe(all));
+    let is_near = |other: &&String| is_near_miss(named.name, other);
+    let has_near = named.known(all).iter().any(is_near);
+    let (is_typo, is_doubtful) = match tenants {
+        Tenants::Prefix(_) => (has_near || !named.is_inherited, true),
+        // A plan may have a meter that nobody has used yet. That omits nothing by itself.
+        Tenants::Tenant(_) if named.within.is_empty() => {
+            let (billed, mut unbilled) = (period.meter_names(), named.known(own));
+            unbilled.retain(|meter| !billed.contains(meter.as_str()));
+            (
+                unbilled.iter().any(is_near),
+                has_near || !unbilled.is_empty(),
+            )
+        }
+        Tenants::Tenant(_) => (has_near, true),
+    };
+    if is_typo {
+        return Err(Error::Flags(format!(
+            "no tenant has the {what}, so nothing was closed; check {flag} and --url, or give the \
+             name once a reading has it"
+        )));
+    }
+    Ok(is_doubtful.then(|| format!("no tenant has the {what}; check {flag}")))
+}
+
 /// Looks for mistyped names in the newly added charges and in `--by`. Returns the warnings.
 pub(crate) async fn check_names(
     service: &Service,
@@ -152,64 +200,28 @@ pub(crate) async fn check_names(
     periods: &Periods,
     names: &Names,
 ) -> Result<Vec<String>, Error> {
-    let mut suspects = Vec::new();
+    let (period, mut suspects) = (&periods[periods.newest()], Vec::new());
     for named in named(periods, names) {
-        if unknown(names, &named).is_none() {
+        if named.is_known(names) {
             continue;
         }
         // Cancelled reservations have no dimensions, so they cannot reveal a typo.
-        let is_all_cancelled = names.has_meter(named.meter)
-            && !has_dimensions(names, named.meter)
-            && has_only_zeros(service, tenants, &periods[periods.newest()], named.meter).await?;
+        let is_all_cancelled = match named.within[..] {
+            [meter] if !has_dimensions(names, meter) => {
+                has_only_zeros(service, tenants, period, meter).await?
+            }
+            _ => false,
+        };
         suspects.extend((!is_all_cancelled).then_some(named));
     }
     let mut of_all_tenants = None;
     if matches!(tenants, Tenants::Tenant(_)) && !suspects.is_empty() {
-        // A name that another tenant has is no typo. If this read fails, the warning stays.
+        // A name that another tenant has is no typo. If this read fails, the suspicion stays.
         let read = read_all(service, periods, names).await;
         of_all_tenants = read.ok().filter(|names| !names.lacks_unbilled_tenants);
     }
-    let verdict = |named: &Named<'_>| {
-        let name = unknown(of_all_tenants.as_ref().unwrap_or(names), named)?;
-        Some(match (tenants, named.flag) {
-            // Only a warning, because the key may hide the other tenants.
-            (Tenants::Tenant(_), flag) => Ok(format!("the tenant has no {name}; check {flag}")),
-            (Tenants::Prefix(_), METER_FLAG) => Err(Error::Flags(format!(
-                "no tenant has the {name}; check --meter and --url"
-            ))),
-            (Tenants::Prefix(_), flag) => Ok(format!("no tenant has the {name}; check {flag}")),
-        })
-    };
-    suspects.iter().filter_map(verdict).collect()
-}
-
-/// The warnings about charges that the new period adds or resumes.
-pub(crate) fn added(periods: &Periods) -> Vec<String> {
-    let newest = periods.newest();
-    let warning = |text: &String| {
-        let usage = match periods.last_billed(text).map_or(0, |last| last + 1) {
-            first_unbilled if first_unbilled == newest => return None,
-            0 => "earlier usage".to_owned(),
-            stop => format!("usage since the stop at {}", periods[stop].from),
-        };
-        Some(format!(
-            "{text:?} is billed from {} on. Its {usage} stays unbilled, unless a second folder \
-             closes that time",
-            periods[newest].from
-        ))
-    };
-    periods[newest].meters.iter().filter_map(warning).collect()
-}
-
-/// The warnings about charges that are billed although `--ignore-meter` names their meter.
-pub(crate) fn ignored_but_billed(new: &Period, ignored: &[String]) -> Vec<String> {
-    new.charges()
-        .filter(|charge| ignored.iter().any(|meter| meter == charge.meter))
-        .map(|Charge { text, .. }| {
-            format!(
-                "{text:?} is still billed, because --ignore-meter only silences a warning; to stop \
-                 billing it, use --stop-meter {text:?}"
-            )
-        })
-        .collect()
+    let all = of_all_tenants.as_ref().unwrap_or(names);
+    let unknown = suspects.iter().filter(|named| !named.is_known(all));
+    let verdicts = unknown.map(|named| judge(named, (tenants, period), names, all));
+    verdicts.filter_map(Result::transpose).collect()
 }

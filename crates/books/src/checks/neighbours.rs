@@ -1,4 +1,4 @@
-//! Looks in a folder's parent and direct subfolders for books that bill the same usage.
+//! Looks above and below a folder for books that bill the same usage.
 //!
 //! Invariant: two folders conflict only if they share a tenant, a charge and some time. A neighbour
 //! that cannot be read is skipped, since its own closings report that.
@@ -6,24 +6,34 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use crate::error::Error;
 use crate::folder;
 use crate::format::manifest::{Period, Tenants, instant};
 
-fn neighbours(folder: &Path) -> impl Iterator<Item = PathBuf> {
-    let inside = folder
-        .read_dir()
-        .into_iter()
-        .flatten()
-        .flatten()
-        .map(|entry| entry.path());
-    let absolute = folder
-        .canonicalize()
-        .or_else(|_| std::path::absolute(folder));
-    inside.chain(
-        absolute
-            .ok()
-            .and_then(|path| path.parent().map(Path::to_owned)),
-    )
+/// How many levels of subfolders are searched, which also ends a loop of symbolic links.
+const DEPTH_MAX: usize = 4;
+
+fn subfolders(folder: &Path) -> Vec<PathBuf> {
+    let entries = folder.read_dir().into_iter().flatten().flatten();
+    let others =
+        entries.filter(|entry| !folder::is_name_of_closing(&entry.file_name().to_string_lossy()));
+    let paths = others.map(|entry| entry.path());
+    paths.filter(|path| path.is_dir()).collect()
+}
+
+/// The folders above and below. A dry run's folder may not exist yet.
+fn neighbours(folder: &Path) -> BTreeSet<PathBuf> {
+    let absolute = std::path::absolute(folder).unwrap_or_else(|_| folder.to_owned());
+    let own = absolute.canonicalize().ok();
+    let path = own.as_ref().unwrap_or(&absolute);
+    let mut all = Vec::from_iter(path.ancestors().skip(1).map(Path::to_owned));
+    let mut level = vec![path.clone()];
+    for _ in 0..DEPTH_MAX {
+        level = level.iter().flat_map(|dir| subfolders(dir)).collect();
+        all.extend_from_slice(&level);
+    }
+    let real = all.iter().filter_map(|path| path.canonicalize().ok());
+    real.filter(|path| Some(path) != own.as_ref()).collect()
 }
 
 /// The time spans in which consecutive periods bill a charge.
@@ -47,24 +57,37 @@ fn conflict<'p>(own: &'p [Period], other: &'p [Period]) -> Option<(&'p str, [&'p
     })
 }
 
-/// A warning for each neighbour that conflicts with the folder's open periods.
-pub(crate) fn warnings(folder: &Path, tenants: &Tenants, open: &[Period]) -> Vec<String> {
-    let warning = |neighbour: PathBuf| {
-        let closings = folder::read(&neighbour).ok()?;
-        let theirs =
-            Some(&closings.last()?.manifest.tenants).filter(|theirs| theirs.overlap(tenants))?;
-        let periods = Vec::from_iter(
-            closings
-                .iter()
-                .map(|closing| closing.manifest.period.clone()),
-        );
-        let (charge, [from, to]) = conflict(open, &periods)?;
-        Some(format!(
-            "the books in {neighbour:?} ({theirs}) also bill {charge:?} from {from} to {to}, so \
-             that usage is billed twice; invoice it from only one folder"
-        ))
-    };
-    let mut warnings = Vec::from_iter(neighbours(folder).filter_map(warning));
-    warnings.sort();
-    warnings
+/// Refuses a new period, the last of `open`, that a neighbour bills too. Returns a warning for each
+/// neighbour that overlaps only with closed periods, which no refusal could take back.
+pub(crate) fn check(
+    folder: &Path,
+    tenants: &Tenants,
+    open: &[Period],
+) -> Result<Vec<String>, Error> {
+    let (closed, new) = open.split_at(open.len() - 1);
+    let mut warnings = Vec::new();
+    for neighbour in neighbours(folder) {
+        let closings = folder::read(&neighbour).unwrap_or_default();
+        let theirs = closings.last().map(|last| &last.manifest.tenants);
+        let Some(theirs) = theirs.filter(|theirs| theirs.overlap(tenants)) else {
+            continue;
+        };
+        let periods = closings.iter().map(|closing| &closing.manifest.period);
+        let periods = Vec::from_iter(periods.cloned());
+        let books = format!("the books in \"{}\" ({theirs})", neighbour.display());
+        if let Some((charge, [from, to])) = conflict(new, &periods) {
+            return Err(Error::Flags(format!(
+                "{books} already bill {charge:?} from {from} to {to}, so that usage would be \
+                 billed twice, and nothing was closed. Leave that meter or that time to one \
+                 folder; if nobody is invoiced from the other folder, move it elsewhere"
+            )));
+        } else if let Some((charge, [from, to])) = conflict(closed, &periods) {
+            warnings.push(format!(
+                "{books} also bill {charge:?} from {from} to {to}, so that usage and its \
+                 adjustments are billed twice; invoice them from only one folder, and make that \
+                 time final"
+            ));
+        }
+    }
+    Ok(warnings)
 }

@@ -1,4 +1,4 @@
-//! Finds bills that are wrong because a sender has omitted a dimension, a report or a settlement.
+//! Finds bills that are wrong because a sender has omitted a dimension or a report.
 //!
 //! Invariant: only the closing that bills an omission warns of it, so a tenant that has left causes
 //! one warning.
@@ -6,11 +6,10 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use headcount_model::{Decimal, Digest};
+use headcount_model::Decimal;
 
 use crate::bill::draft::Draft;
-use crate::bill::reservations::OPEN_DIMENSION;
-use crate::format::charge::{Charge, Measure};
+use crate::format::charge::Measure;
 use crate::format::index::Record;
 use crate::schedule::periods::Periods;
 
@@ -28,8 +27,6 @@ pub(crate) struct Omissions {
     unreported: BTreeMap<String, ByTenant>,
     /// For each `distinct` charge, how many newly billed readings lack the dimension.
     uncounted: BTreeMap<String, ByTenant>,
-    /// How many newly billed readings are open reservations.
-    unsettled: ByTenant,
 }
 
 fn add(tenants: &mut ByTenant, tenant: &str, amount: Decimal) {
@@ -64,18 +61,13 @@ impl Omissions {
                 .map(|charge| (charge.text.to_owned(), ByTenant::new()))
                 .collect(),
             uncounted: BTreeMap::new(),
-            unsettled: ByTenant::new(),
         }
     }
 
-    /// Adds a record of any closing. A tenant's records of the new period must come last.
+    /// Adds a record of an earlier closing. Those must all precede the drafts.
     pub(crate) fn add_record(&mut self, record: &Record) {
-        let has_readings =
-            |charge: Charge<'_>| record.digests.get(charge.meter) != Digest::default();
         for (text, tenants) in &mut self.unreported {
-            if record.period == self.newest && Charge::parse(text).is_ok_and(has_readings) {
-                tenants.remove(&record.tenant);
-            } else if record.period + 1 == self.newest
+            if record.period + 1 == self.newest
                 && let Some(value) = record.measures.get(text)
             {
                 add(tenants, &record.tenant, *value);
@@ -88,7 +80,11 @@ impl Omissions {
             .records
             .iter()
             .for_each(|record| self.add_record(record));
-        add(&mut self.unsettled, tenant, draft.open_reservations.into());
+        for charge in &draft.reported {
+            if let Some(tenants) = self.unreported.get_mut(charge) {
+                tenants.remove(tenant);
+            }
+        }
         for (charge, readings) in &draft.uncounted {
             add(
                 self.uncounted.entry(charge.clone()).or_default(),
@@ -124,14 +120,6 @@ impl Omissions {
                 name_greatest(tenants)
             )
         });
-        let unsettled = (!self.unsettled.is_empty()).then(|| {
-            format!(
-                "open reservations are billed at their estimates; list them with `headcount \
-                 readings --where {OPEN_DIMENSION}:true`, and settle or cancel them. Open \
-                 reservations by tenant: {}",
-                name_greatest(&self.unsettled)
-            )
-        });
-        uncounted.chain(unreported).chain(unsettled)
+        uncounted.chain(unreported)
     }
 }

@@ -1,30 +1,34 @@
-//! Finds meters that have usage in the new period, and are neither billed nor ignored.
+//! Refuses a closing if an open period has usage of a meter that is neither billed nor ignored.
 //!
-//! Invariant: no such meter goes without a warning, of the meter or of a tenant whose meters are
-//! too many to check. The tenants with the fewest meters are checked first, so a tenant with very
-//! many loses only its own check.
+//! Invariant: a closing passes only if every such meter was checked. The tenants with the fewest
+//! meters are checked first, so a tenant with very many cannot hide another tenant's meter.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use headcount_model::plural::{agree, counted};
 use headcount_model::{Aggregate, Decimal};
 
+use crate::bill::memos::{is_cancelled, is_usage};
 use crate::error::Error;
+use crate::format::line::Entry;
 use crate::format::manifest::Manifest;
 use crate::names::{NameList, Names};
+use crate::schedule::periods::Periods;
 use crate::service::{PARALLEL_MAX, Question, Service};
 
 /// The maximum number of unbilled meters to check. Each costs a read of all tenants' totals.
 const CHECKED_METERS_MAX: usize = 1_000;
 /// Tenants that together have no more unbilled meters than this may share a list.
 const SHARED_LIST_METERS_MAX: usize = 20;
-/// The maximum number of warnings about single meters of tenants that are checked only in part.
-const SAMPLE_WARNINGS_MAX: usize = 20;
+/// The maximum number of meters that a refusal names, and of tenants for each meter.
+const NAMED_METERS_MAX: usize = 20;
+const NAMED_TENANTS_MAX: usize = 3;
 
-/// The meters that a closing bills or ignores.
-fn accounted(new: &Manifest) -> BTreeSet<&str> {
+/// The meters that are ignored, or that every open period bills.
+fn accounted<'a>(new: &'a Manifest, periods: &Periods) -> BTreeSet<&'a str> {
     let mut meters = new.period.meter_names();
+    meters.retain(|meter| periods.open_without(meter).is_empty());
     meters.extend(new.ignored_meters.iter().map(String::as_str));
     meters
 }
@@ -38,10 +42,17 @@ fn unbilled<'l>(list: &'l NameList, accounted: &BTreeSet<&str>) -> Vec<&'l str> 
 pub(crate) async fn divide_if_crowded(
     service: &Service,
     new: &Manifest,
+    periods: &Periods,
     names: &mut Names,
 ) -> Result<(), Error> {
-    let accounted = accounted(new);
-    let count = |list: &NameList| unbilled(list, &accounted).len();
+    let accounted = accounted(new, periods);
+    let count = |list: &NameList| {
+        if new.ignores_other_meters {
+            0
+        } else {
+            unbilled(list, &accounted).len()
+        }
+    };
     if names.is_truncated() || (names.lists.iter()).any(|list| count(list) > CHECKED_METERS_MAX) {
         let excess = |list: &NameList| count(list).saturating_sub(SHARED_LIST_METERS_MAX);
         names.divide(service, excess).await?;
@@ -52,10 +63,8 @@ pub(crate) async fn divide_if_crowded(
 /// The meters to check.
 #[derive(Default)]
 struct Selection<'l> {
-    /// The meters of the lists that fit into the limit.
-    whole: BTreeSet<&'l str>,
-    /// An equal share of the meters of each other list.
-    sample: BTreeSet<&'l str>,
+    /// The meters of the lists that fit into the limit, those of the shortest list first.
+    meters: Vec<&'l str>,
     /// The lists whose tenants may have meters that are not checked.
     incomplete: Vec<&'l NameList>,
 }
@@ -63,79 +72,114 @@ struct Selection<'l> {
 fn select<'l>(lists: &'l [NameList], accounted: &BTreeSet<&str>) -> Selection<'l> {
     let mut lists = Vec::from_iter(lists.iter().map(|list| (list, unbilled(list, accounted))));
     lists.sort_by_key(|(_, meters)| meters.len());
-    let (mut selection, mut too_long) = (Selection::default(), Vec::new());
+    let (mut selection, mut selected) = (Selection::default(), BTreeSet::new());
     for (list, mut meters) in lists {
-        meters.retain(|meter| !selection.whole.contains(meter));
-        if selection.whole.len() + meters.len() <= CHECKED_METERS_MAX {
-            selection.whole.extend(meters);
-            (selection.incomplete).extend(list.is_truncated.then_some(list));
-        } else {
-            selection.incomplete.push(list);
-            too_long.push(meters);
+        meters.retain(|meter| !selected.contains(meter));
+        let fits = selected.len() + meters.len() <= CHECKED_METERS_MAX;
+        if fits {
+            selected.extend(meters.iter().copied());
+            selection.meters.extend(meters);
         }
-    }
-    let share = (CHECKED_METERS_MAX - selection.whole.len()) / too_long.len().max(1);
-    for mut meters in too_long {
-        meters.retain(|meter| !selection.whole.contains(meter));
-        selection.sample.extend(meters.into_iter().take(share));
+        (selection.incomplete).extend((list.is_truncated || !fits).then_some(list));
     }
     selection
 }
 
-/// A warning for each of the meters that has usage in the new period.
-async fn used(
+/// Whether a tenant has any entry of the meter besides estimates, carries and cancellations.
+async fn has_usage(
     service: &Service,
-    new: &Manifest,
-    meters: &BTreeSet<&str>,
-) -> Result<Vec<String>, Error> {
-    let span = [&*new.period.from, &new.period.to];
-    let reads = stream::iter(meters).map(async |meter| {
-        let (measure, mut tenants) = (Aggregate::Count, 0);
-        let question = Question {
-            meter,
-            measure,
-            span,
-        };
-        let add = |_, count: Decimal| tenants += usize::from(count > Decimal::ZERO);
-        service.totals(&new.tenants, question, add).await?;
-        let noun = agree(tenants, "tenant", "tenants");
-        let warning = format!(
-            "the meter {meter:?} is not billed, but {tenants} {noun} used it in this period; name \
-             it in --meter or --ignore-meter"
-        );
-        Ok::<_, Error>(Vec::from_iter((tenants > 0).then_some(warning)))
-    });
-    reads.buffered(PARALLEL_MAX).try_concat().await
+    tenant: &str,
+    meter: &str,
+    span: [&str; 2],
+) -> Result<bool, Error> {
+    let (meters, mut cursor) = (BTreeSet::from([meter]), None);
+    let is_exempt = |entry: Entry<'_>| !is_usage(&entry) || is_cancelled(&entry);
+    loop {
+        let page = (service.page(tenant, &meters, span, cursor.as_deref())).await?;
+        let is_found = page
+            .json()
+            .any(|json| !Entry::decode(json).is_ok_and(is_exempt));
+        if is_found || page.next_cursor.is_none() {
+            return Ok(is_found);
+        }
+        cursor = page.next_cursor;
+    }
 }
 
-/// The warnings about unbilled usage, and about tenants that could not be checked for it.
-pub(crate) async fn warnings(
+/// Describes the meter's usage in some periods that do not bill it, if there is any.
+async fn describe_usage(
     service: &Service,
     new: &Manifest,
+    periods: &Periods,
+    (meter, without): (&str, Range<usize>),
+) -> Result<Option<String>, Error> {
+    let (measure, span @ [from, to]) = (Aggregate::Count, periods.span(&without));
+    let question = Question {
+        meter,
+        measure,
+        span,
+    };
+    let (mut candidates, mut users) = (Vec::new(), Vec::new());
+    let add = |tenant, count: Decimal| candidates.extend((count > Decimal::ZERO).then_some(tenant));
+    service.totals(&new.tenants, question, add).await?;
+    for tenant in candidates {
+        if users.len() == NAMED_TENANTS_MAX {
+            users.push("and perhaps more".to_owned());
+            break;
+        } else if has_usage(service, &tenant, meter, span).await? {
+            users.push(format!("{tenant:?}"));
+        }
+    }
+    let mut text = format!(
+        "{meter:?}, used by {} between {from} and {to}",
+        users.join(", ")
+    );
+    if let Some(charge) = new.period.charges().find(|charge| charge.meter == meter) {
+        text = format!(
+            "{text}, before this folder billed it. A second folder can bill that time. To leave \
+             it out here, give both --meter {:?} and --ignore-meter {meter:?}",
+            charge.text
+        );
+    }
+    Ok((!users.is_empty()).then_some(text))
+}
+
+/// Fails if the closing would omit usage, or if that cannot be ruled out.
+pub(crate) async fn check(
+    service: &Service,
+    new: &Manifest,
+    periods: &Periods,
     names: &Names,
-) -> Result<Vec<String>, Error> {
-    let selection = select(&names.lists, &accounted(new));
-    let mut warnings = used(service, new, &selection.whole).await?;
-    let of_sample = used(service, new, &selection.sample).await?;
-    let unnamed = of_sample.len().saturating_sub(SAMPLE_WARNINGS_MAX);
-    warnings.extend(of_sample.into_iter().take(SAMPLE_WARNINGS_MAX));
-    if unnamed > 0 {
-        let meters = counted(unnamed, "more meter");
-        warnings.push(format!("this period has unbilled usage in {meters}"));
+) -> Result<(), Error> {
+    if new.ignores_other_meters {
+        return Ok(());
+    }
+    let selection = select(&names.lists, &accounted(new, periods));
+    let unbilled = selection.meters.iter().flat_map(|meter| {
+        let ranges = periods.open_without(meter).into_iter();
+        ranges.map(move |without| (*meter, without))
+    });
+    let reads = stream::iter(unbilled).map(|usage| describe_usage(service, new, periods, usage));
+    let (mut reads, mut omitted) = (reads.buffered(PARALLEL_MAX), Vec::new());
+    while let Some(usage) = reads.try_next().await? {
+        if omitted.len() == NAMED_METERS_MAX {
+            omitted.push("and perhaps more".to_owned());
+            break;
+        }
+        omitted.extend(usage);
     }
     if names.lacks_unbilled_tenants {
-        let why = "the service does not answer GET /meters, so tenants without a billed meter are \
-                   not checked for unbilled usage";
-        warnings.push(why.to_owned());
+        let why = "any meter of a tenant without a billed meter, because the service does not \
+                   answer GET /meters";
+        omitted.push(why.to_owned());
     }
     if !selection.incomplete.is_empty() {
-        warnings.push(format!(
-            "there are too many meters to check them all for unbilled usage, or too many \
-             dimensions to list, in the readings of {}; look at those with `headcount readings`",
+        omitted.push(format!(
+            "any meter in the readings of {}, which have too many meters or dimensions to check",
             NameList::owners(&selection.incomplete)
         ));
     }
-    Ok(warnings)
+    (omitted.is_empty().then_some(())).ok_or(Error::Unbilled(omitted))
 }
 
 #[cfg(test)]
@@ -151,13 +195,12 @@ mod tests {
     }
 
     #[test]
-    fn short_lists_are_checked_whole_and_long_ones_share_the_rest() {
+    fn short_lists_are_checked_whole_and_long_ones_are_named() {
         let lists = [("a", 999), ("b", 2_000), ("c", 1), ("z", 200)];
         let lists = lists.map(|(tenant, meters)| list(tenant, meters, tenant == "c"));
         let selection = select(&lists, &BTreeSet::from(["z0"]));
-        assert!(selection.whole.contains("z199") && selection.whole.contains("c0"));
-        assert_eq!((selection.whole.len(), selection.sample.len()), (200, 800));
-        assert!(selection.sample.contains("a0") && selection.sample.contains("b0"));
+        assert!(selection.meters[0] == "c0" && selection.meters.contains(&"z199"));
+        assert_eq!(selection.meters.len(), 200);
         assert_eq!(
             NameList::owners(&selection.incomplete),
             r#"the tenant "c", the tenant "a", the tenant "b""#

@@ -2,6 +2,7 @@
 //!
 //! Invariant: every refund is judged before it is written, so no loss is booked unnoticed.
 
+use std::cell::RefCell;
 use std::io;
 use std::sync::LazyLock;
 use std::sync::atomic::Ordering;
@@ -10,9 +11,10 @@ use headcount_client::{ClientError, ReadingsPage};
 
 use super::tenant::{Halt, Outcome, Tenant};
 use crate::bill::accounts::Booked;
-use crate::bill::diff::{Change, matched_by_content};
+use crate::bill::diff::{Change, Doubt, matched_by_content};
 use crate::bill::draft::{Draft, PeriodDraft};
 use crate::bill::losses::{id_to_look_up, is_back, judge, remedy};
+use crate::bill::partial_matches::matched_by_meter;
 use crate::bill::stretch::Stretch;
 use crate::bill::tally::Tally;
 use crate::error::{At, Error, LOSSES_MAX};
@@ -88,7 +90,11 @@ impl<'a> Attempt<'a> {
         Stretch::all(&times_ms, &self.booked(period).records)
     }
 
-    pub(super) fn open<'d>(&self, number: usize, draft: &'d mut Draft) -> OpenPeriod<'d>
+    pub(super) fn open<'d>(
+        &self,
+        number: usize,
+        draft: &'d mut Draft,
+    ) -> Result<OpenPeriod<'d>, Error>
     where
         'a: 'd,
     {
@@ -99,11 +105,12 @@ impl<'a> Attempt<'a> {
             period: number,
             ..Record::default()
         };
-        OpenPeriod {
+        let booked = self.booked(number);
+        Ok(OpenPeriod {
             number,
-            tally: Tally::new(&periods[number]),
-            lines: draft.period(blank, &periods.times_ms(number), self.booked(number)),
-        }
+            tally: Tally::new(&periods[number], self.tenant.billable(&booked.records)?),
+            lines: draft.period(blank, &periods.times_ms(number), booked),
+        })
     }
 
     pub(super) fn stop_if_asked(&self) -> Result<(), Halt> {
@@ -162,8 +169,11 @@ impl<'a> Attempt<'a> {
         let Tenant {
             run, name, account, ..
         } = self.tenant;
-        let mut add = |change: &Change| tally.add(&change.entry(), change.effect);
-        let mut changes = matched_by_content(changes.map(|change| change.inspect(&mut add)));
+        // The matching holds this reference for as long as lines are written.
+        let tally = RefCell::new(tally);
+        let add = |change: &Change| tally.borrow_mut().add(&change.entry(), change.effect);
+        let tallied = changes.map(|change| change.inspect(add));
+        let mut changes = matched_by_meter(matched_by_content(tallied));
         while !self.has_given_up() {
             self.stop_if_asked()?;
             let batch: io::Result<Vec<_>> = changes.by_ref().take(BATCH_CHANGES_MAX).collect();
@@ -184,13 +194,16 @@ impl<'a> Attempt<'a> {
                     findings.has_unlisted_versions |= found.meters.len() + found.expired.len() > 0;
                 }
                 let (line, loss) = judge(change, found, &account.voided);
+                let (entry, tally) = (line.entry(), tally.borrow());
+                // A memo entry has billed nothing, so nothing is lost with it.
+                let loss = loss.filter(|loss| *loss != Doubt::Gone || !tally.is_memo(&entry));
                 let losses = &mut findings.losses;
                 losses.has_any |= loss.is_some();
                 let refused = loss.filter(|_| !run.refund_missing);
                 losses
                     .remedies
                     .extend(refused.map(|loss| remedy(name, &line, loss)));
-                lines.add(&line.entry(), loss).at(&run.scratch)?;
+                lines.add(&entry, &tally, loss).at(&run.scratch)?;
             }
         }
         Ok(())

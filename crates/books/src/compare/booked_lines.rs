@@ -8,6 +8,7 @@ use std::rc::Rc;
 
 use super::tenant::Tenant;
 use crate::bill::diff::{Diff, Origin};
+use crate::bill::memos::{Billable, may_be_no_usage};
 use crate::bill::stretch::Block;
 use crate::error::{At, Error};
 use crate::folder::{Closing, ENTRIES, TOTALS};
@@ -60,6 +61,25 @@ impl Tenant<'_> {
                 Ok(BookedLine { json, source })
             })
         })
+    }
+
+    /// Finds out what the period with these `records` bills. Reads only closings of formats 1 to 3.
+    pub(super) fn billable(&self, records: &[Record]) -> Result<Billable, Error> {
+        let old = records.iter().filter(|record| {
+            !record.block.is_empty() && !self.run.closings[record.closing].manifest.has_memos()
+        });
+        let blocks = Vec::from_iter(old.map(|record| Block {
+            closing: record.closing,
+            bytes: record.block.clone(),
+        }));
+        let mut billable = Billable::default();
+        for line in self.lines_of(&blocks) {
+            let line = line?;
+            if may_be_no_usage(&line.json) {
+                billable.add_old_line(&line.entry()?);
+            }
+        }
+        Ok(billable)
     }
 
     /// Visits the rows that earlier closings wrote for a period with several stretches.

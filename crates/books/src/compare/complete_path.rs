@@ -31,7 +31,7 @@ impl Attempt<'_> {
         }
         let mut changes = diff.finish().at(scratch)?.peekable();
         for &number in listed {
-            let (times_ms, mut period) = (periods.times_ms(number), self.open(number, draft));
+            let (times_ms, mut period) = (periods.times_ms(number), self.open(number, draft)?);
             let is_outside = |change: &Change| !times_ms.contains(&change.time_ms);
             let within =
                 std::iter::from_fn(|| changes.next_if(|next| !next.as_ref().is_ok_and(is_outside)));

@@ -33,7 +33,7 @@ impl Attempt<'_> {
     ) -> Result<(), Halt> {
         let (periods, scratch) = (&self.tenant.run.periods, &self.tenant.run.scratch);
         for &number in listed {
-            let (stretches, mut period) = (self.stretches(number), self.open(number, draft));
+            let (stretches, mut period) = (self.stretches(number), self.open(number, draft)?);
             let changed = self.changed_stretches(number, &stretches)?;
             for at in &changed {
                 self.draft_stretch(&stretches[*at], &mut period)?;
@@ -115,7 +115,7 @@ impl Attempt<'_> {
             } else if stretch.blocks.is_empty() && !is_voided() {
                 entry.sign = 1;
                 period.tally.add(&entry, Effect::NEW);
-                period.lines.add(&entry, None).at(scratch)
+                period.lines.add(&entry, &period.tally, None).at(scratch)
             } else if !refunds.may_contain(entry.time_ms)
                 && billed.advance_to(json, entry.time_ms, &mut diff)?
             {

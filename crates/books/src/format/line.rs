@@ -2,6 +2,9 @@
 //!
 //! Invariant: a line of the books has the same members in the same order, without spaces, however a
 //! proxy has reformatted the list.
+//!
+//! A memo entry has `"sign":0`, so that whoever adds up signs bills nothing for it. Its last
+//! member, `memo`, has the sign that it is decoded with.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -20,7 +23,7 @@ pub(super) type Named<'a, T> = SmallVec<[(Cow<'a, str>, T); 4]>;
 
 /// The fields of a line, which borrow from its JSON or from a [`Line`]. Most entries are tallied
 /// and written in this form, without an allocation.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Clone, Default, Serialize)]
 pub(crate) struct Entry<'a> {
     pub id: Option<Cow<'a, str>>,
     #[serde(rename = "time", serialize_with = "as_time")]
@@ -101,6 +104,7 @@ struct Decoded<'a> {
     voided: bool,
     #[serde(default)]
     missing: bool,
+    memo: Option<i8>,
 }
 
 fn as_time<S: Serializer>(time_ms: &u64, to: S) -> Result<S::Ok, S::Error> {
@@ -155,7 +159,7 @@ impl<'a> Entry<'a> {
             revision: line.revision,
             values,
             dimensions: line.dimensions.0,
-            sign: line.sign,
+            sign: line.memo.unwrap_or(line.sign),
             voided: line.voided,
             missing: line.missing,
             members: None,
@@ -188,6 +192,30 @@ impl<'a> Entry<'a> {
                 },
             );
         }
+        lines.push(b'\n');
+    }
+
+    /// Appends the entry as a line that bills nothing.
+    pub(crate) fn encode_as_memo(&self, tenant: &str, lines: &mut Vec<u8>) {
+        #[derive(Serialize)]
+        struct Memo<'e, 'a> {
+            tenant: &'e str,
+            #[serde(flatten)]
+            entry: Entry<'a>,
+            sign: i8,
+            memo: i8,
+        }
+        let memo = Memo {
+            tenant,
+            entry: Entry {
+                sign: 0,
+                ..self.clone()
+            },
+            sign: 0,
+            memo: self.sign,
+        };
+        // All keys are strings, and writing to a vector cannot fail.
+        let _ = serde_json::to_writer(&mut *lines, &memo);
         lines.push(b'\n');
     }
 

@@ -13,12 +13,14 @@ use serde::{Deserialize, Serialize};
 
 use super::charge::{Charge, Measure};
 
-/// The format of a folder that has never stopped a meter. Version 2 adds the index, measures and
-/// final periods.
-pub(crate) const VERSION: u32 = 2;
-/// The format from a folder's first stop on, and the latest that is read. The layout is unchanged,
-/// but a period may lack meters of earlier periods, which readers of version 2 do not expect.
-pub(crate) const VERSION_WITH_STOPS: u32 = 3;
+/// The format that is written, and the latest that is read.
+///
+/// | version | adds |
+/// |---|---|
+/// | 2 | the index, measures and final periods |
+/// | 3 | periods that lack meters of earlier periods |
+/// | 4 | memo entries, and `ignores_other_meters` |
+pub(crate) const VERSION: u32 = 4;
 
 /// The tenants of a folder.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -111,9 +113,12 @@ pub struct Manifest {
     /// The folder's tenants.
     #[serde(flatten)]
     pub tenants: Tenants,
-    /// The meters whose unbilled usage causes no warning, including the stopped meters.
+    /// The meters that are free in each period that does not bill them, including stopped meters.
     #[serde(default)]
     pub ignored_meters: Vec<String>,
+    /// Whether every meter is free in each period that does not bill it.
+    #[serde(default)]
+    pub ignores_other_meters: bool,
     /// The periods that end by this time are final after this closing.
     #[serde(default)]
     pub final_before: Option<String>,
@@ -159,6 +164,11 @@ impl Manifest {
         self.version > 1
     }
 
+    /// Whether the closing lists estimates and carries without billing them.
+    pub(crate) fn has_memos(&self) -> bool {
+        self.version > 3
+    }
+
     pub(crate) fn encode(&self) -> Vec<u8> {
         let with = |checksum: &str| {
             let sealed = Sealed {
@@ -182,7 +192,7 @@ impl Manifest {
             ));
         } else if sha256(text.replace(&checksum, "").as_bytes()) != checksum {
             return Err(changed(&"its checksum differs"));
-        } else if version > VERSION_WITH_STOPS {
+        } else if version > VERSION {
             return Err(format!(
                 "it has format {version}, which needs a later release"
             ));
@@ -221,6 +231,7 @@ pub(crate) mod tests {
             tz: "Europe/Berlin".to_owned(),
             tenants: Tenants::Prefix("eu-".to_owned()),
             ignored_meters: Vec::new(),
+            ignores_other_meters: false,
             final_before: None,
             closed_at: to.to_owned(),
             erased: Vec::new(),
@@ -241,7 +252,7 @@ pub(crate) mod tests {
         #[test]
         fn a_manifest_is_read_again_unless_a_byte_changes(
             name in "\\PC{1,9}", at: prop::sample::Index, flip in 1..=255_u8,
-            version in 1..=VERSION_WITH_STOPS,
+            version in 1..=VERSION,
         ) {
             let mut written = manifest("2025-05-01T00:00:00+02:00", "2025-06-01T00:00:00.250Z");
             (written.tenants, written.erased) = (Tenants::Tenant(name.clone()), vec![name]);

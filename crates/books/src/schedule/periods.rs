@@ -84,6 +84,18 @@ impl Periods {
         &self.all[self.open.clone()]
     }
 
+    /// The ranges of open periods that bill the meter with no measure.
+    pub(crate) fn open_without(&self, meter: &str) -> Vec<Range<usize>> {
+        let (mut start, mut ranges) = (self.open.start, Vec::new());
+        for billed in self.billed.get(meter).into_iter().flatten() {
+            ranges.push(start..billed.start);
+            start = start.max(billed.end);
+        }
+        ranges.push(start..self.open.end);
+        ranges.retain(|range| !range.is_empty());
+        ranges
+    }
+
     /// The meters that any period bills.
     pub(crate) fn meters(&self) -> impl Iterator<Item = &str> {
         self.billed.keys().map(String::as_str)

@@ -10,7 +10,7 @@ use jiff::tz::TimeZone;
 
 use super::dates::Dates;
 use crate::format::charge::Charge;
-use crate::format::manifest::{Manifest, Period, Tenants, VERSION, VERSION_WITH_STOPS, instant};
+use crate::format::manifest::{Manifest, Period, Tenants, VERSION, instant};
 
 /// The maximum number of meters in a period, which is the limit of a list request.
 const METERS_MAX: usize = 256;
@@ -35,8 +35,10 @@ pub struct Request {
     pub stopped_meters: Vec<String>,
     /// The dimensions to group by.
     pub by: Option<Vec<String>>,
-    /// Further meters whose unbilled usage causes no warning.
+    /// Further meters that are free in each period that does not bill them.
     pub ignored_meters: Vec<String>,
+    /// Whether that holds for every meter from now on.
+    pub ignores_other_meters: bool,
     /// The end of the last period that becomes final.
     pub final_before: Option<String>,
 }
@@ -55,15 +57,6 @@ fn deduplicated(names: impl IntoIterator<Item = String>) -> Vec<String> {
         all.extend((!all.contains(&name)).then_some(name));
     }
     all
-}
-
-/// The oldest format that can hold the folder, so that earlier releases can read it if possible.
-fn version(previous: Option<&Manifest>, new: &Period) -> u32 {
-    match previous {
-        Some(last) if last.period.meters.iter().any(|text| !new.bills(text)) => VERSION_WITH_STOPS,
-        Some(last) => last.version.max(VERSION),
-        None => VERSION,
-    }
 }
 
 impl Request {
@@ -116,13 +109,8 @@ impl Request {
         let final_before = self.newly_final(closings, [&from, &to], &dates)?;
         let previous = closings.last();
         if let Some(at) = repeated {
-            let refusal = |date| {
-                format!(
-                    "the closing that ends at {to} exists already, and cannot make the periods \
-                     before {date} final; give --final-before to the next closing. {FINAL_RISK}"
-                )
-            };
-            return final_before.map(refusal).map_or(Ok(Plan::Repeat(at)), Err);
+            self.check_repeat(&closings[at].period, final_before)?;
+            return Ok(Plan::Repeat(at));
         } else if instant(&to) <= instant(&from) {
             return Err(format!("--to is {to}, but must be after {from}"));
         } else if instant(&to) > now {
@@ -130,8 +118,10 @@ impl Request {
         }
         let period = self.period(from, to, last)?;
         Ok(Plan::New(Box::new(Manifest {
-            version: version(previous.copied(), &period),
-            ignored_meters: self.ignored(previous.copied(), &period),
+            version: VERSION,
+            ignored_meters: self.ignored(closings, &period)?,
+            ignores_other_meters: self.ignores_other_meters
+                || previous.is_some_and(|last| last.ignores_other_meters),
             final_before: final_before.or_else(|| previous?.final_before.clone()),
             period,
             tz: zone.iana_name().unwrap_or("UTC").to_owned(),
@@ -206,16 +196,31 @@ impl Request {
             .then_some(date))
     }
 
-    /// The meters that were ever ignored or billed, except those that `period` bills.
-    fn ignored(&self, previous: Option<&Manifest>, period: &Period) -> Vec<String> {
-        let kept = previous.iter().flat_map(|last| &last.ignored_meters);
+    /// The meters that were ever ignored or stopped.
+    fn ignored(&self, closings: &[&Manifest], new: &Period) -> Result<Vec<String>, String> {
+        let is_named = |meter| {
+            let mut charges = self.meters.iter().flat_map(|text| Charge::parse(text));
+            charges.any(|charge| charge.meter == meter)
+        };
+        for Charge { text, meter, .. } in new.charges() {
+            // Beside `--meter`, the flag can only mean the earlier periods that lack the meter.
+            let lacks_it = |closing: &&Manifest| !closing.period.meter_names().contains(meter);
+            if self.ignored_meters.iter().any(|name| name == meter)
+                && !(is_named(meter) && closings.iter().any(lacks_it))
+            {
+                return Err(format!(
+                    "--ignore-meter names {meter:?}, but {text:?} is billed; omit the flag, or to \
+                     stop billing it, use --stop-meter {text:?}"
+                ));
+            }
+        }
+        let billed = new.meter_names();
+        let previous = closings.last().into_iter();
+        let stopped = previous.flat_map(|last| last.period.meter_names());
+        let stopped = stopped.filter(|meter| !billed.contains(meter));
+        let kept = closings.iter().flat_map(|closing| &closing.ignored_meters);
         let named = kept.chain(&self.ignored_meters).map(String::as_str);
-        let all = named.chain(previous.iter().flat_map(|last| last.period.meter_names()));
-        let billed = period.meter_names();
-        deduplicated(
-            all.filter(|meter| !billed.contains(meter))
-                .map(str::to_owned),
-        )
+        Ok(deduplicated(named.chain(stopped).map(str::to_owned)))
     }
 
     fn period(&self, from: String, to: String, last: Option<&Period>) -> Result<Period, String> {
@@ -246,15 +251,28 @@ impl Request {
         }
     }
 
-    /// Whether the flags ask for meters, stops or groups that a closing does not have.
-    pub(crate) fn asks_beyond(&self, closed: &Manifest) -> bool {
-        let (by, period) = (self.by.clone().map(deduplicated), &closed.period);
-        self.meters
-            .iter()
-            .any(|meter| !period.meters.contains(meter))
-            || self.stopped_meters.iter().any(|text| period.bills(text))
-            || by.is_some_and(|by| by != period.by)
-            || self.ignored(Some(closed), period) != closed.ignored_meters
+    /// Refuses flags that ask for more than the existing closing of `closed` has done.
+    fn check_repeat(&self, closed: &Period, newly_final: Option<String>) -> Result<(), String> {
+        let (to, by) = (&closed.to, self.by.clone().map(deduplicated));
+        if let Some(date) = newly_final {
+            return Err(format!(
+                "the closing that ends at {to} exists already, and cannot make the periods before \
+                 {date} final; give --final-before to the next closing. {FINAL_RISK}"
+            ));
+        }
+        let flag = if let Some(text) = self.meters.iter().find(|text| !closed.bills(text)) {
+            format!("--meter {text:?}")
+        } else if let Some(text) = self.stopped_meters.iter().find(|text| closed.bills(text)) {
+            format!("--stop-meter {text:?}")
+        } else if let Some(by) = by.filter(|by| *by != closed.by) {
+            format!("--by {:?}", by.join(","))
+        } else {
+            return Ok(());
+        };
+        Err(format!(
+            "the period that ends at {to} is closed already, without {flag}; give that flag to the \
+             next closing, or omit it to print this closing again"
+        ))
     }
 }
 

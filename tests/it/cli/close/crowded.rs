@@ -46,13 +46,15 @@ async fn tenants_with_many_meters_do_not_hide_an_unbilled_one() {
     let unbilled = using("t1500", 1, json!({"storage": 1, "vms": 1}), json!({}));
     post(&node, "/readings", unbilled).await;
     let proxy = recording(&node);
-    let ran = Books::new().close(&proxy.url, MAY);
-    assert_warns(&ran, "\"storage\" is not billed, but 1 tenant used it");
+    let ran = Books::new().refusal(&proxy.url, MAY);
+    assert_warns(&ran, "\"storage\", used by \"t1500\"");
     for tenant in ["t", "t150", "zz"] {
         assert_warns(&ran, &format!("the tenant {tenant:?}"));
     }
     assert!(ran.stderr.lines().count() < 30, "{}", ran.stderr);
     assert!(proxy.requests.lock().len() < 1_100);
+    let free = Books::new().close(node.url(), &format!("{MAY} --ignore-other-meters"));
+    assert_eq!(free.stderr, "");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -77,15 +79,20 @@ async fn a_truncated_list_neither_hides_a_typo_nor_invents_one() {
     ] {
         Books::new().refuses(url, &format!("{period} --meter {meter}"), why);
     }
-    let close = |flags| Books::new().close(url, &format!("{period} {flags}"));
-    let ran = close("--meter own:distinct:team --meter cost --by usr");
-    assert_warns(&ran, "(the nearest is \"user\"); check --by");
-    assert_warns(&ran, "\"gb\" is not billed");
-    assert_warns(&ran, "in the readings of the tenant \"noisy\";");
-    assert_warns(&close("--meter own --by taem"), "check --by");
+    let refusal = |flags| Books::new().refusal(url, &format!("{period} {flags}"));
+    let ran = refusal("--meter own:distinct:team --meter cost --by usr");
+    assert_warns(
+        &ran,
+        "(the nearest is \"user\"), so nothing was closed; check --by",
+    );
+    let ran = refusal("--meter own:distinct:team --meter cost");
+    assert_warns(&ran, "\"gb\", used by \"other\"");
+    assert_warns(&ran, "in the readings of the tenant \"noisy\",");
+    assert_warns(&refusal("--meter own --by taem"), "check --by");
+    let close = |flags| Books::new().close(url, &format!("{period} --ignore-other-meters {flags}"));
     let ran = close("--meter seats --meter cost --by user");
     assert!(!ran.stderr.contains("check --by"), "{}", ran.stderr);
-    assert_warns(&close("--tenant other --meter cots"), "check --meter");
+    assert_warns(&refusal("--tenant other --meter cots"), "check --meter");
     assert!(
         !close("--tenant other --meter own")
             .stderr
@@ -109,7 +116,7 @@ async fn a_service_without_the_billed_meters_is_noticed_beside_a_truncated_list(
     post(&live, "/readings", reading("a", 1, "05-10", 5, 0)).await;
     books.close(live.url(), &format!("{MAY} --final-before 2025-06-01"));
     fill_list(&wrong, "noisy").await;
-    let june = "--to 2025-07-01 --final-before 2025-07-01";
+    let june = "--to 2025-07-01 --final-before 2025-07-01 --ignore-other-meters";
     books.refuses(wrong.url(), june, "none of the billed meters");
 }
 
@@ -225,8 +232,8 @@ async fn a_complete_list_is_used_whole_if_its_division_is_refused() {
             }
             exchange(&url, line, body)
         });
-        let ran = Books::new().close(&proxy.url, MAY);
-        assert_warns(&ran, "in the readings of the tenants;");
+        let ran = Books::new().refusal(&proxy.url, MAY);
+        assert_warns(&ran, "in the readings of the tenants,");
         let dry_run = format!("{EXPIRE} 2025-06-01 --dry-run --carry cost");
         let plan = output(&proxy.url, &dry_run);
         assert!(

@@ -7,10 +7,10 @@ mod crowded;
 mod dates;
 mod example;
 mod expiry;
+mod memos;
 mod model;
 mod omissions;
 mod requests;
-mod reservations;
 mod routes;
 mod safeguards;
 mod stops;
@@ -73,9 +73,17 @@ impl Books {
 
     #[track_caller]
     fn refuses(&self, url: &str, flags: &str, why: &str) {
-        let (before, ran) = (self.closings(), self.run(url, flags));
+        let ran = self.refusal(url, flags);
         assert!(ran.stderr.contains(why), "{flags}: {}", ran.stderr);
-        assert_eq!((ran.status.code(), self.closings()), (Some(1), before));
+    }
+
+    /// Returns the refusal, after which the closings are as they were.
+    #[track_caller]
+    fn refusal(&self, url: &str, flags: &str) -> Ran {
+        let (before, ran) = (self.closings(), self.run(url, flags));
+        let state = (ran.status.code(), self.closings());
+        assert_eq!(state, (Some(1), before), "{flags}: {}", ran.stderr);
+        ran
     }
 
     /// Unfinished ones too.
@@ -135,6 +143,14 @@ fn by_value(entries: &[Value]) -> BTreeMap<String, i64> {
     }
     times.retain(|_, times| *times != 0);
     times
+}
+
+fn copy_of(folder: &Path) -> Books {
+    let books = Books::new();
+    let mut copy = std::process::Command::new("cp");
+    let copied = copy.arg("-r").arg(folder.join(".")).arg(books.0.path());
+    assert!(copied.status().expect("ran").success());
+    books
 }
 
 /// Sends a request as it is, and returns the whole response.
@@ -293,8 +309,12 @@ async fn an_erased_tenant_is_final_and_one_that_the_key_hides_is_an_error() {
     post(&node, "/readings", json!(both)).await;
     books.close(node.url(), MAY);
     output(node.url(), "erase gone --yes");
-    let named = books.close(node.url(), "--to 2025-07-01").stderr;
-    assert!(named.contains("nothing is refunded: \"gone\""), "{named}");
+    let june = books.close(node.url(), "--to 2025-07-01");
+    assert!(
+        june.stdout.contains("nothing is refunded: \"gone\""),
+        "{june:?}"
+    );
+    assert_eq!(june.stderr, "");
     assert_eq!(books.csv().len(), 1);
     post(&node, "/tenants/gone/reopen", json!({})).await;
     let again = [(1, "06-10"), (2, "07-10")].map(|(id, day)| reading("gone", id, day, 3, 0));
@@ -313,7 +333,7 @@ async fn an_erased_tenant_is_final_and_one_that_the_key_hides_is_an_error() {
     })
     .await;
     let flags = format!("--to 2025-09-01 --refund-missing --key {key}");
-    books.refuses(node.url(), &flags, "the tenant \"hidden\" can't be read");
+    books.refuses(node.url(), &flags, "the key may read only some tenants");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,4 +1,5 @@
-//! Random readings, corrections, voids, expiries and flags, compared with a model of the books.
+//! Random readings, corrections, voids, reservations, carries, new meters, expiries and flags,
+//! compared with a model of the books.
 //!
 //! Invariant: the model knows only what was posted. It reads neither the service nor the folder.
 
@@ -7,11 +8,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
-use super::{Books, Node, by_value, items, output, parsed, post};
+use super::{Books, Node, assert_warns, by_value, items, output, parsed, post};
 use crate::checker::Dice;
 
 const FIRST_MONTH: u64 = 3;
 const IDS: u64 = 40;
+/// Senders begin to use this meter after the second closing, also in closed periods.
+const NEW_METER: &str = "gpu";
+const RESERVED: (&str, &str) = ("headcount_reserved", "true");
+const CARRIED: (&str, &str) = ("carry", "in-2020-01-01T00:00:00Z");
+/// A sender's own use of the dimension of carries.
+const HAND_LUGGAGE: (&str, &str) = ("carry", "in-cabin");
 const CHARGES: [&str; 6] = [
     "cost",
     "cost:distinct:user",
@@ -34,9 +41,18 @@ struct Reading {
 
 impl Reading {
     fn random(dice: &mut Dice, revisions: u64) -> Self {
-        let meters = dice.of(&[&["cost"][..], &["cost", "ms"], &["ms"]]);
+        let meters = [
+            &["cost"][..],
+            &["cost", "ms"],
+            &["ms"],
+            &["cost", NEW_METER],
+        ];
+        let meters = dice.of(&meters[..if revisions > 2 { 4 } else { 3 }]);
         let user = dice.of(&["", "ann", "bob", "cy"]);
-        let dimensions = [("model", dice.of(&["", "l", "s"])), ("user", user)].into_iter();
+        let marks = [RESERVED, RESERVED, CARRIED, HAND_LUGGAGE];
+        let mark = marks.get(dice.below(10) as usize).copied();
+        let dimensions = [("model", dice.of(&["", "l", "s"])), ("user", user)];
+        let dimensions = dimensions.into_iter().chain(mark);
         Self {
             id: dice.below(IDS),
             revision: Reverse(dice.below(revisions)),
@@ -48,6 +64,15 @@ impl Reading {
                 .collect(),
             dimensions: dimensions.filter(|(_, text)| !text.is_empty()).collect(),
         }
+    }
+
+    fn is_memo(&self) -> bool {
+        let has = |(name, text)| self.dimensions.get(name) == Some(&text);
+        has(CARRIED) || (has(RESERVED) && self.revision.0 == 0)
+    }
+
+    fn is_cancelled(&self, meter: &str) -> bool {
+        self.revision.0 > 0 && self.dimensions.is_empty() && self.values[meter] == 0
     }
 
     fn json(&self, tenant: &str, values: &Value) -> Value {
@@ -91,6 +116,7 @@ impl Service {
         readings.retain(|reading| reading.values.contains_key(meter));
         readings.dedup_by_key(|reading| reading.id);
         readings.retain(|reading| reading.month == month && !self.voided.contains(&reading.id));
+        readings.retain(|reading| !reading.is_memo());
         readings
     }
 }
@@ -127,6 +153,12 @@ struct Period {
 }
 
 impl Period {
+    /// Any charge of the meter.
+    fn charge(&self, meter: &str) -> Option<&'static str> {
+        let mut charges = self.charges.iter().copied();
+        charges.find(|charge| meter_of(charge) == meter)
+    }
+
     /// The rows that the closing of `month` must have for this period.
     fn close(&mut self, service: &Service, tenant: &str, month: u64) -> Vec<Value> {
         let mut rows = Vec::new();
@@ -176,6 +208,76 @@ fn change_charges(charges: &mut BTreeSet<&'static str>, dice: &mut Dice) -> Stri
     flags
 }
 
+fn meter_of(charge: &str) -> &str {
+    charge.split_once(':').map_or(charge, |(meter, _)| meter)
+}
+
+/// The meters that the books remember as free.
+#[derive(Default)]
+struct Free {
+    meters: BTreeSet<&'static str>,
+    has_all_others: bool,
+}
+
+impl Free {
+    /// The meters that have usage in one of `open` that does not bill them, and are not free.
+    fn omitted(&self, service: &Service, open: &[Period]) -> Vec<&'static str> {
+        let is_omitted = |meter: &&str| {
+            let has_usage = |period: &Period| {
+                let readings = service.counting(meter, period.month);
+                readings.iter().any(|reading| !reading.is_cancelled(meter))
+            };
+            let is_free = self.has_all_others || self.meters.contains(meter);
+            !is_free
+                && (open.iter()).any(|period| period.charge(meter).is_none() && has_usage(period))
+        };
+        let meters = ["cost", "ms", NEW_METER].into_iter();
+        meters.filter(is_omitted).collect()
+    }
+
+    /// Frees the meters that the last of `periods` stops.
+    fn add_stopped(&mut self, periods: &[Period]) {
+        if let [.., previous, new] = periods {
+            let meters = previous.charges.iter().copied().map(meter_of);
+            self.meters
+                .extend(meters.filter(|meter| new.charge(meter).is_none()));
+        }
+    }
+
+    /// Returns the flags that answer a refusal. They may add a charge to the last of `open`.
+    fn declare(&mut self, service: &Service, open: &mut [Period], dice: &mut Dice) -> String {
+        if dice.below(5) == 0 {
+            self.has_all_others = true;
+            return " --ignore-other-meters".to_owned();
+        }
+        let (mut flags, new) = (String::new(), open.len() - 1);
+        if self.omitted(service, open).contains(&NEW_METER) && dice.below(2) == 0 {
+            open[new].charges.insert(NEW_METER);
+            flags += &format!(" --meter {NEW_METER}");
+        }
+        for meter in self.omitted(service, open) {
+            flags += &format!(" --ignore-meter {meter}");
+            flags.extend(
+                open[new]
+                    .charge(meter)
+                    .map(|charge| format!(" --meter {charge}")),
+            );
+            self.meters.insert(meter);
+        }
+        flags
+    }
+}
+
+/// What the closings have met, so that a test can tell that it has covered something.
+#[derive(Default)]
+struct Coverage {
+    /// The closings whose open periods had a gap.
+    gaps: usize,
+    refusals: usize,
+    /// The memo entries that were replaced.
+    replaced_memos: usize,
+}
+
 /// Whether a meter is stopped and resumed within these periods.
 fn has_gap(periods: &[Period]) -> bool {
     ["cost", "ms"].into_iter().any(|meter| {
@@ -196,11 +298,20 @@ fn expire(node: &Node, month: u64, dice: &mut Dice) -> u64 {
     last + 1 - FIRST_MONTH
 }
 
-/// Returns the number of closings whose open periods had a gap.
-async fn close_months(node: &Node, seed: u64, expires: bool) -> usize {
-    let mut with_gaps = 0;
+/// Compares the entries of all closings with the model, and deletes those of final periods.
+fn check_entries(books: &Books, entries: &mut Vec<Value>, periods: &[Period], first_open: usize) {
+    let closings = books.closings();
+    entries.extend(super::entries(closings.last().expect("a closing")));
+    let kept = periods.iter().flat_map(|period| period.entries.values());
+    assert_eq!(by_value(entries), by_value(&Vec::from_iter(kept.cloned())));
+    for closing in &closings[..first_open] {
+        let _ = std::fs::remove_file(closing.join("entries.ndjson.gz"));
+    }
+}
+
+async fn close_months(node: &Node, seed: u64, expires: bool, coverage: &mut Coverage) {
     let (mut dice, books, tenant) = (Dice::seeded(seed), Books::new(), &format!("t{seed}"));
-    let (mut service, mut periods) = (Service::default(), Vec::new());
+    let (mut service, mut periods, mut free) = (Service::default(), Vec::new(), Free::default());
     let (mut charges, mut first_open, mut entries) = (BTreeSet::new(), 0, Vec::new());
     for month in FIRST_MONTH..FIRST_MONTH + 6 {
         service.change(node, tenant, &mut dice, month).await;
@@ -214,20 +325,31 @@ async fn close_months(node: &Node, seed: u64, expires: bool) -> usize {
             is_grouped: !by.is_empty(),
             ..Period::default()
         });
-        let mut final_count = 0;
+        let already_final = first_open;
         if expires && month > FIRST_MONTH && dice.below(2) == 0 {
-            final_count = expire(node, month, &mut dice);
-            first_open = first_open.max(final_count as usize);
+            first_open = first_open.max(expire(node, month, &mut dice) as usize);
         }
-        with_gaps += usize::from(has_gap(&periods[first_open..]));
+        let final_before =
+            |count| format!(" --final-before {}", time(FIRST_MONTH + count as u64, 1));
+        free.add_stopped(&periods);
+        let omitted = free.omitted(&service, &periods[first_open..]);
+        if !omitted.is_empty() {
+            let refusal = books.refusal(node.url(), &(flags.clone() + &final_before(first_open)));
+            for meter in omitted {
+                assert_warns(&refusal, &format!(r#"\"{meter}\", used by \"{tenant}\""#));
+            }
+            flags += &free.declare(&service, &mut periods[first_open..], &mut dice);
+            charges.clone_from(&periods[periods.len() - 1].charges);
+            coverage.refusals += 1;
+        }
+        coverage.gaps += usize::from(has_gap(&periods[first_open..]));
         let open = periods[first_open..].iter_mut();
         let expected = Vec::from_iter(open.flat_map(|open| open.close(&service, tenant, month)));
         if dice.below(3) == 0 {
-            final_count = final_count.max(1 + dice.below(periods.len() as u64));
+            first_open = first_open.max(1 + dice.below(periods.len() as u64) as usize);
         }
-        if final_count > 0 {
-            flags += &format!(" --final-before {}", time(FIRST_MONTH + final_count, 1));
-            first_open = first_open.max(final_count as usize);
+        if first_open > already_final {
+            flags += &final_before(first_open);
         }
         let ran = books.close(node.url(), &flags);
         assert!(
@@ -236,34 +358,28 @@ async fn close_months(node: &Node, seed: u64, expires: bool) -> usize {
         );
         let rows = Vec::from_iter(ran.stdout.lines().map(parsed));
         assert_eq!(rows, expected, "seed {seed}: {flags}");
-
-        let closings = books.closings();
-        entries.extend(super::entries(closings.last().expect("a closing")));
-        let kept = periods.iter().flat_map(|period| period.entries.values());
-        let kept = by_value(&Vec::from_iter(kept.cloned()));
-        assert_eq!(by_value(&entries), kept, "seed {seed}: {flags}");
-        for closing in &closings[..first_open] {
-            let _ = std::fs::remove_file(closing.join("entries.ndjson.gz"));
-        }
+        check_entries(&books, &mut entries, &periods, first_open);
     }
-    with_gaps
+    coverage.replaced_memos += entries.iter().filter(|entry| entry["memo"] == -1).count();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn closings_add_up_to_what_counts_whatever_changes_between_them() {
     let node = Node::start(&["--partitions", "2"]);
     let is_long = std::env::var_os("HEADCOUNT_TEST_LONG").is_some();
-    let mut with_gaps = 0;
+    let mut coverage = Coverage::default();
     for seed in 0..if is_long { 100 } else { 8 } {
-        with_gaps += close_months(&node, seed, false).await;
+        close_months(&node, seed, false, &mut coverage).await;
     }
-    assert!(with_gaps >= 5, "only {with_gaps} closings had a gap");
+    let met = [coverage.gaps, coverage.refusals, coverage.replaced_memos];
+    assert!(met.iter().all(|count| *count >= 5), "only {met:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_expiry_changes_no_row_of_a_later_period() {
     let is_long = std::env::var_os("HEADCOUNT_TEST_LONG").is_some();
     for seed in 0..if is_long { 40 } else { 4 } {
-        close_months(&Node::start(&["--partitions", "2"]), seed, true).await;
+        let node = Node::start(&["--partitions", "2"]);
+        close_months(&node, seed, true, &mut Coverage::default()).await;
     }
 }

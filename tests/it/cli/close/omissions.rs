@@ -1,6 +1,6 @@
 //! Closings that would bill 0 because a dimension, a report or the whole service's data is absent.
 //!
-//! Invariant: such a closing warns, unless a void or an erasure explains the absence.
+//! Invariant: such a closing warns or is refused, unless a void or an erasure explains the absence.
 
 use serde_json::json;
 
@@ -72,7 +72,7 @@ fn final_up_to(month: u8) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_service_without_the_billed_meters_makes_no_period_final() {
+async fn a_service_without_the_billed_meters_gets_no_period_closed() {
     let (live, wrong) = (Node::start(&[]), Node::start(&[]));
     let both = [(1, "05-10"), (2, "06-10")].map(|(id, day)| reading("a", id, day, 5, 0));
     post(&live, "/readings", json!(both)).await;
@@ -84,7 +84,9 @@ async fn a_service_without_the_billed_meters_makes_no_period_final() {
             &format!("{MAY} {tenants} --final-before 2025-06-01"),
         );
         books.refuses(wrong.url(), &final_up_to(7), why);
-        assert_warns(&books.close(wrong.url(), "--to 2025-07-01"), why);
+        books.refuses(wrong.url(), "--to 2025-07-01", why);
+        let forced = books.close(wrong.url(), "--to 2025-07-01 --refund-missing");
+        assert_warns(&forced, why);
         books.refuses(
             wrong.url(),
             "--to 2025-08-01 --final-before 2025-07-01",

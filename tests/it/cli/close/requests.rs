@@ -25,7 +25,11 @@ async fn among_many_periods_only_the_changed_one_is_listed() {
     books.close(node.url(), "--meter cost --from 2025-05-10 --to 2025-05-11");
     for day in 12..=22 {
         let sent = requests(&node, &books, &format!("--to 2025-05-{day}"));
-        assert_eq!(sent.len(), 5, "horizon, two digests, names, list: {sent:?}");
+        assert_eq!(
+            sent.len(),
+            6,
+            "horizon, two digests, key, names, list: {sent:?}"
+        );
     }
     // These leave the sum and the count as they are.
     post(&node, "/readings/voids", items("a", 13, 1)).await;
@@ -35,7 +39,7 @@ async fn among_many_periods_only_the_changed_one_is_listed() {
     assert_eq!(lists.len(), 1, "{lists:?}");
     assert!(lists[0].contains("from=2025-05-13") && lists[0].contains("to=2025-05-14"));
     assert_eq!(books.billed("a"), by_value(&listed(&node, "a", "").await));
-    assert_eq!(requests(&node, &books, "--to 2025-05-24").len(), 4);
+    assert_eq!(requests(&node, &books, "--to 2025-05-24").len(), 5);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -53,7 +57,17 @@ async fn other_tenants_are_consulted_before_a_name_is_called_a_typo() {
     let close = |flags| Books::new().close(node.url(), &format!("{first} {flags}"));
     assert_eq!(close("--meter seats:latest --by region").stderr, "");
     assert_warns(&close("--meter saets"), "is \"seats\"); check --meter");
-    assert_warns(&close("--by regoin"), "is \"region\"); check --by");
+    assert_warns(&close("--by customer"), "check --by");
+    assert_eq!(close("--meter unused").stderr, "");
+    for (flags, nearest) in [
+        ("--by regoin", "region"),
+        ("--meter cost:distinct:Model", "model"),
+    ] {
+        let why = format!("is {nearest:?}), so nothing was closed");
+        Books::new().refuses(node.url(), &format!("{first} {flags}"), &why);
+    }
+    let typo = format!("{} --ignore-other-meters", first.replace("cost", "cots"));
+    Books::new().refuses(node.url(), &typo, "is \"cost\"), so nothing was closed");
     let sent = requests(&node, &Books::new(), &first);
     assert!(!sent.concat().contains(" /meters?"), "{sent:?}");
 }
@@ -66,7 +80,7 @@ async fn many_voids_take_few_requests() {
     books.close(node.url(), MAY);
     post(&node, "/readings/voids", items("a", 0, 1_100)).await;
     let sent = requests(&node, &books, "--to 2025-07-01").len();
-    assert!(sent <= 11, "{sent}");
+    assert!(sent <= 12, "{sent}");
     assert_eq!(books.csv()[1..], ["a,cost,05-01,06-01,-1100,-1100,true,1"]);
 }
 
@@ -88,13 +102,12 @@ async fn a_service_without_digests_has_all_open_periods_listed() {
     });
     let pair = |ids: [u64; 2]| json!(ids.map(|id| reading("a", id, "05-10", 2, 0)));
     post(&node, "/readings", pair([1, 2])).await;
-    let may = books.close(&older.url, MAY);
-    assert_warns(&may, "the service has no digests");
-    assert_warns(&may, "not checked for unbilled usage");
+    books.refuses(&older.url, MAY, "does not answer GET /meters");
+    books.close(&older.url, &format!("{MAY} --ignore-other-meters"));
     post(&node, "/readings/voids", items("a", 1, 2)).await;
     post(&node, "/readings", pair([3, 4])).await;
     books.close(&older.url, "--to 2025-07-01");
     assert_eq!(books.billed("a"), by_value(&listed(&node, "a", "").await));
     // After an upgrade, the stored digests are the service's.
-    assert_eq!(requests(&node, &books, "--to 2025-08-01").len(), 4);
+    assert_eq!(requests(&node, &books, "--to 2025-08-01").len(), 5);
 }

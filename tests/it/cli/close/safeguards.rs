@@ -3,13 +3,16 @@
 //! Invariant: no usage is left unbilled, or billed twice, in silence.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 
 use serde_json::json;
 
-use super::{Books, MAY, Node, assert_warns, at, exchange, items, output, post, reading, server};
+use super::{
+    Books, MAY, Node, add, assert_warns, at, exchange, items, output, post, reading, server,
+};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_meter_with_usage_is_billed_ignored_or_named() {
+async fn a_meter_with_usage_is_billed_or_ignored() {
     let (node, books) = (Node::start(&["--partitions", "2"]), Books::new());
     let mut id = 0;
     for (tenant, days, values) in [
@@ -29,15 +32,65 @@ async fn a_meter_with_usage_is_billed_ignored_or_named() {
     let first = "--prefix eu- --meter cost:max --ignore-meter ms --from 2025-05-01 --to 2025-06-01";
     let typo = format!("{first} --meter cost:distinct:modle");
     books.refuses(node.url(), &typo, "no tenant has the dimension \"modle\"");
-    let may = books.close(node.url(), first);
-    assert_warns(&may, "\"gpu\" is not billed, but 2 tenants used it");
-    assert_eq!(may.stderr.lines().count(), 1, "{}", may.stderr);
-    assert_eq!(books.close(node.url(), "--to 2025-07-01").stderr, "");
-    let july = books.close(node.url(), "--to 2025-08-01 --meter ms");
-    assert_warns(&july, "\"ms\" is billed from 2025-07-01");
+    let refusal = books.refusal(node.url(), first);
+    assert_warns(
+        &refusal,
+        r#""gpu", used by "eu-2", "eu-3" between 2025-05-01"#,
+    );
+    assert_eq!(refusal.stderr.lines().count(), 2, "{}", refusal.stderr);
+    let may = format!("{first} --ignore-meter gpu");
+    for flags in [&may, "--to 2025-07-01", "--to 2025-08-01 --meter ms"] {
+        assert_eq!(books.close(node.url(), flags).stderr, "");
+    }
     assert_eq!(books.csv()[2..], ["eu-1,ms,07-01,08-01,4,1,false,4"]);
-    let alone = Books::new().close(node.url(), &format!("{MAY} --tenant eu-2"));
-    assert_warns(&alone, "\"gpu\" is not billed, but 1 tenant used it");
+    let alone = format!("{MAY} --tenant eu-2");
+    Books::new().refuses(node.url(), &alone, r#""gpu", used by "eu-2" between"#);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn late_usage_of_a_new_meter_stops_a_closing_until_it_is_declared_free() {
+    let (node, books, lenient) = (Node::start(&[]), Books::new(), Books::new());
+    post(&node, "/readings", reading("a", 1, "05-10", 5, 0)).await;
+    books.close(node.url(), MAY);
+    lenient.close(node.url(), &format!("{MAY} --ignore-other-meters"));
+    let mut late = reading("a", 2, "05-20", 0, 0);
+    late["values"] = json!({"gpu": 3});
+    post(&node, "/readings", late).await;
+    assert_eq!(lenient.close(node.url(), "--to 2025-07-01").stderr, "");
+    books.refuses(node.url(), "--to 2025-07-01", r#""gpu", used by "a""#);
+    let added = "--to 2025-07-01 --meter gpu";
+    books.refuses(
+        node.url(),
+        added,
+        "give both --meter \"gpu\" and --ignore-meter",
+    );
+    books.close(node.url(), &format!("{added} --ignore-meter gpu"));
+    assert_eq!(books.close(node.url(), "--to 2025-08-01").stderr, "");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_name_in_by_must_be_in_some_billed_sum() {
+    let (node, books) = (Node::start(&[]), Books::new());
+    let mut other = reading("a", 2, "05-10", 0, 0);
+    (other["values"], other["dimensions"]) = (json!({"gb": 3}), json!({"disk": "ssd"}));
+    post(
+        &node,
+        "/readings",
+        json!([reading("a", 1, "05-10", 5, 0), other]),
+    )
+    .await;
+    let may = format!("{MAY} --meter gb --by model,");
+    books.refuses(
+        node.url(),
+        &format!("{may}region"),
+        "the dimension \"region\"",
+    );
+    assert_eq!(books.close(node.url(), &format!("{may}disk")).stderr, "");
+    books.refuses(
+        node.url(),
+        "--to 2025-07-01 --by modle",
+        "nearest is \"model\"",
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -46,20 +99,89 @@ async fn nested_books_conflict_only_in_the_same_tenant_charge_and_time() {
     post(&node, "/readings", reading("a", 1, "05-10", 5, 0)).await;
     books.close(node.url(), &format!("{MAY} --prefix a"));
     let april = "--meter cost --from 2025-04-01 --to 2025-05-01";
+    let june = "--meter cost --from 2025-06-01 --to 2025-07-01";
     for (name, flags) in [
         ("same", format!("{MAY} --tenant a")),
+        ("deep/down/same", format!("{MAY} --tenant a --dry-run")),
         ("tenant", format!("{MAY} --tenant b")),
         ("charge", MAY.replace("cost", "cost:max")),
         ("time", april.to_owned()),
+        ("deep/ahead", format!("{june} --tenant a")),
     ] {
         let folder = books.0.path().join(name);
         let ran = at(node.url(), &format!("close {} {flags}", folder.display()));
-        assert!(ran.status.success(), "{ran:?}");
-        assert_eq!(ran.stderr.contains("twice"), name == "same", "{ran:?}");
+        let outcome = (!ran.status.success(), ran.stderr.contains("twice"));
+        assert_eq!(
+            outcome,
+            (name.ends_with("same"), name.ends_with("same")),
+            "{ran:?}"
+        );
     }
+    let why = r#"ahead" (--tenant "a") already bill "cost""#;
+    books.refuses(node.url(), "--to 2025-07-01", why);
+    let moved = Books::new();
+    moved.close(node.url(), MAY);
+    fs::rename(moved.0.path(), books.0.path().join("moved")).expect("moved");
+    fs::remove_dir_all(books.0.path().join("deep")).expect("removed");
     let outer = books.close(node.url(), "--to 2025-07-01");
-    assert_warns(&outer, r#"same" (--tenant "a") also bill "cost""#);
+    assert_warns(&outer, r#"moved" (all tenants) also bill "cost""#);
     assert_eq!(outer.stderr.lines().count(), 1, "{}", outer.stderr);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_key_must_read_every_tenant_that_the_folder_may_have() {
+    let node = Node::start(&[]);
+    let both = ["eu-1", "us"].map(|tenant| reading(tenant, 1, "05-10", 5, 0));
+    post(&node, "/readings", json!(both)).await;
+    let key = add(node.data_dir(), "eu", &["--scope=read", "--prefix=eu-"]);
+    headcount_testkit::wait::until("the key is needed", async || {
+        let status = node.get("/tenants").await.status;
+        (status == 401).then_some(()).ok_or(status)
+    })
+    .await;
+    for tenants in ["", " --prefix eu"] {
+        let flags = format!("{MAY} --key {key}{tenants}");
+        Books::new().refuses(node.url(), &flags, "the key may read only some tenants");
+    }
+    for tenants in ["--prefix eu-", "--prefix eu-1", "--tenant eu-1"] {
+        let books = Books::new();
+        books.close(node.url(), &format!("{MAY} --key {key} {tenants}"));
+        assert_eq!(books.csv()[1..], ["eu-1,cost,05-01,06-01,5,1,false,5"]);
+    }
+}
+
+#[test]
+fn only_their_owner_can_read_the_books() {
+    let (node, parent) = (Node::start(&[]), Books::new());
+    let folder = parent.0.path().join("books");
+    output(
+        node.url(),
+        &format!("close {} {MAY} --tenant a", folder.display()),
+    );
+    let closing = folder.join("2025-06-01T000000.000Z");
+    let files = super::FILES.map(|name| closing.join(name));
+    for path in files.into_iter().chain([closing, folder]) {
+        let mode = path.metadata().expect("found").permissions().mode();
+        assert_eq!(mode & 0o077, 0, "{}", path.display());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_meter_that_has_lost_its_id_is_no_loss_when_another_is_corrected() {
+    let (live, books) = (Node::start(&[]), Books::new());
+    let restored = Node::start(&["--reading-ids", "hash"]);
+    let mut first = reading("a", 1, "05-10", 20, 0);
+    first["values"]["ms"] = json!(100);
+    post(&live, "/readings", first.clone()).await;
+    books.close(live.url(), &format!("{MAY} --meter ms"));
+    post(&restored, "/readings", reading("a", 1, "05-10", 26, 1)).await;
+    books.refuses(restored.url(), "--to 2025-07-01", "post again");
+    post(&restored, "/readings", first).await;
+    books.close(restored.url(), "--to 2025-07-01");
+    assert_eq!(books.csv()[1..], ["a,cost,05-01,06-01,6,0,true,26"]);
+    let lines = books.entries().len();
+    books.close(restored.url(), "--to 2025-08-01 --recheck");
+    assert_eq!((books.csv().len(), books.entries().len()), (1, lines));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -39,13 +39,13 @@ async fn a_stopped_meter_is_adjusted_without_warnings_and_resumes_after_its_gap(
     assert_eq!(books.close(node.url(), "--to 2025-09-01").stderr, "");
     post(&node, "/readings", reading("a", 9, "09-10", 4, 0)).await;
     let resumed = books.close(node.url(), "--to 2025-10-01 --meter cost");
-    assert_warns(&resumed, "usage since the stop at 2025-06-01");
+    assert_eq!(resumed.stderr, "");
     assert_eq!(books.csv()[1..], ["a,cost,09-01,10-01,4,1,false,4"]);
-    assert_eq!(versions(&books), [2, 3, 3, 3, 3]);
+    assert_eq!(versions(&books), [4; 5]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn flags_that_cannot_stop_a_meter_are_refused_or_warned_of() {
+async fn flags_that_cannot_stop_a_meter_are_refused() {
     let (node, books) = (Node::start(&[]), Books::new());
     post(&node, "/readings", reading("a", 1, "05-10", 5, 0)).await;
     books.refuses(
@@ -67,11 +67,14 @@ async fn flags_that_cannot_stop_a_meter_are_refused_or_warned_of() {
     }
     let measure = books.run(node.url(), "--to 2025-07-01 --ignore-meter cost:max");
     assert_warns(&measure, "use --stop-meter");
-    let ignored = books.close(node.url(), "--to 2025-07-01 --ignore-meter cost");
-    assert_warns(&ignored, "use --stop-meter \"cost:max\"");
-    let too_late = books.close(node.url(), "--to 2025-07-01 --stop-meter cost");
-    assert_warns(&too_late, "closed already");
-    assert_eq!(versions(&books), [2, 2]);
+    for flags in ["", " --meter cost"] {
+        let ignored = format!("--to 2025-07-01 --ignore-meter cost{flags}");
+        books.refuses(node.url(), &ignored, "use --stop-meter \"cost\"");
+    }
+    for flag in ["--stop-meter cost", "--meter cost:latest", "--by model"] {
+        let too_late = format!("--to 2025-06-01 {flag}");
+        books.refuses(node.url(), &too_late, "closed already");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -85,7 +88,7 @@ async fn a_nested_folder_may_bill_only_the_gap() {
             node.url(),
             &format!("close {} --meter cost {period}", folder.display()),
         );
-        assert!(ran.status.success(), "{ran:?}");
+        assert_eq!(ran.status.success(), month == 6, "{ran:?}");
         assert_eq!(ran.stderr.contains("twice"), month != 6, "{ran:?}");
     }
 }

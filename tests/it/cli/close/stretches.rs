@@ -4,14 +4,13 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde_json::{Value, json};
 
 use super::{
-    Books, Node, Ran, Server, assert_warns, by_value, entries, exchange, items, listed, parsed,
-    post, recording, server,
+    Books, Node, Ran, Server, assert_warns, by_value, copy_of, entries, exchange, items, listed,
+    parsed, post, recording, server,
 };
 use crate::checker::Dice;
 
@@ -46,14 +45,6 @@ fn close_may(node: &Node, meters: &str) -> Books {
         node.url(),
         &format!("{meters} --from 2025-05-01 --to 2025-06-01"),
     );
-    books
-}
-
-fn copy_of(folder: &Path) -> Books {
-    let books = Books::new();
-    let mut copy = Command::new("cp");
-    let copied = copy.arg("-r").arg(folder.join(".")).arg(books.0.path());
-    assert!(copied.status().expect("ran").success());
     books
 }
 
@@ -271,7 +262,7 @@ async fn change_and_close(seed: u64) -> usize {
         } else {
             live.url()
         };
-        let flags = format!("--to 2025-{month:02}-01");
+        let flags = format!("--to 2025-{month:02}-01 --ignore-other-meters");
         if !close_both_ways(&books, url, &flags, seed) {
             losses += 1;
             assert!(close_both_ways(
