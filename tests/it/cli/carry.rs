@@ -610,7 +610,9 @@ fn a_carry_waits_for_the_sweep_of_an_expiring_reservation() {
     (swept["id"], swept["revision"], swept["dimensions"]) = (json!(1), json!(1), json!({}));
     load(url, [swept]);
     output(url, &expire(2, "--carry credits"));
-    assert_eq!(sums(url, 2), "hooli -93");
+    assert_eq!(sums(url, 2), "hooli -100");
+    let open = "readings --where headcount_reserved:true --format ndjson";
+    assert_eq!(parsed(&output(url, open))["values"]["credits"], "7");
 }
 
 #[test]
