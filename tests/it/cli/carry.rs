@@ -559,6 +559,15 @@ fn neither_the_command_nor_the_route_expires_a_balance_unless_forced() {
 }
 
 #[test]
+fn usage_does_not_expire_while_its_purchase_stays() {
+    let node = with_amounts(&[(30, "")]);
+    load(node.url(), [row("hooli", "", 2, -100)]);
+    failure(node.url(), &expire(2, ""), "negative sums");
+    assert_eq!(route(node.url(), 2, ""), 409);
+    output(node.url(), &expire(2, "--carry credits"));
+}
+
+#[test]
 fn refunds_zeros_and_uncarried_estimates_are_no_balances() {
     for amounts in [
         &[(100, "user=ann,model=large"), (-10, "user=ann")][..],

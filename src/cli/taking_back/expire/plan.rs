@@ -32,7 +32,7 @@ pub(super) struct MeterSplit {
     pub meter: String,
     pub expiring: Amounts,
     pub staying: Amounts,
-    /// The first tenants whose expiring sum is negative, with that sum.
+    /// The first tenants whose expiring or whole sum is negative, with that sum.
     pub balances: Vec<(String, Decimal)>,
     /// The number of further such tenants.
     pub unnamed_balances: u64,

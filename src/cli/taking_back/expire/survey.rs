@@ -2,6 +2,8 @@
 //!
 //! Invariant: nothing is written, and no tenant's amounts stay in memory.
 
+use std::collections::BTreeMap;
+
 use futures_util::{StreamExt, TryStreamExt, stream};
 use headcount_model::Decimal;
 use jiff::Timestamp;
@@ -55,13 +57,19 @@ async fn split(service: &Service<'_>, names: &Meter) -> Result<MeterSplit, Expir
     };
     let args = service.args;
     let may_be_negative = args.allow_negative.contains(meter);
-    let note = |tenant: &str, sum| {
+    let mut credits = BTreeMap::new();
+    let note_credit = |tenant: &str, sum| {
+        credits.extend((sum < Decimal::ZERO).then(|| (tenant.to_owned(), sum)));
+    };
+    split.staying = amounts(service, meter, [service.horizon, END_OF_TIME], note_credit).await?;
+    let note = |tenant: &str, sum: Decimal| {
+        // A purchase that stays would no longer pay for the usage that expires.
+        let credit = credits.get(tenant).filter(|_| sum > Decimal::ZERO);
         if !may_be_negative {
-            split.note_expiring_sum(tenant, sum);
+            split.note_expiring_sum(tenant, credit.map_or(sum, |credit| *credit + sum));
         }
     };
     split.expiring = amounts(service, meter, [service.start, service.horizon], note).await?;
-    split.staying = amounts(service, meter, [service.horizon, END_OF_TIME], |_, _| {}).await?;
     if split.expiring.count > Decimal::ZERO && (args.json || !args.force) {
         split.hidden = Hidden::read(service, names, split.wallets.as_ref()).await?;
     }

@@ -57,6 +57,8 @@ struct Wallet {
     expiring: Decimal,
     /// The expiring sum without the estimates of open reservations.
     settled: Decimal,
+    /// The expiring and the staying amounts.
+    total: Decimal,
     /// The halves of the pair at the new horizon.
     out: Option<Decimal>,
     into: Decimal,
@@ -102,11 +104,12 @@ impl Ledger {
                 wallet.settled = wallet.settled + sum;
             }
         }
+        let total = Aggregate::Sum.value(cells).unwrap_or_default();
+        wallet.total = wallet.total + total;
         let Some((half, at)) = parse_tag(tag) else {
             return;
         };
         self.evidence.is_carried = true;
-        let total = Aggregate::Sum.value(cells).unwrap_or_default();
         match half {
             _ if at != horizon => {}
             Half::Out => wallet.out = Some(wallet.out.unwrap_or_default() + total),
@@ -120,6 +123,10 @@ impl Ledger {
         };
         let evidence = &mut self.evidence;
         evidence.least_sum = evidence.least_sum.min(wallet.expiring).min(wallet.settled);
+        // A purchase that stays would no longer pay for the usage that expires.
+        if wallet.expiring > Decimal::ZERO {
+            evidence.least_sum = evidence.least_sum.min(wallet.total);
+        }
         evidence.is_unsettled |=
             wallet.expiring != Decimal::ZERO || wallet.out.is_some_and(|out| out != -wallet.into);
     }
@@ -173,10 +180,10 @@ fn all_tenants() -> Vec<TenantSpan> {
 
 impl Check<'_> {
     async fn loses_balance(&self, meter: &str, names: &BTreeSet<String>) -> Result<bool, Problem> {
-        let mut boundaries_ms = vec![self.start.ms(), self.horizon.ms()];
-        // Only a carry makes the staying amounts matter.
-        boundaries_ms.extend(names.contains(CARRY).then(|| Quarter::LAST.start_ms()));
-        let tenants = self.evidence(meter, None, &boundaries_ms).await?;
+        let all_ms = [self.start.ms(), self.horizon.ms(), Quarter::LAST.start_ms()];
+        let tenants = self.evidence(meter, None, &all_ms).await?;
+        // Only a carry makes the staying amounts of wallets matter.
+        let boundaries_ms = &all_ms[..2 + usize::from(names.contains(CARRY))];
         if tenants.least_sum < Decimal::ZERO || (tenants.is_carried && tenants.is_unsettled) {
             return Ok(true);
         } else if !tenants.has_expiring {
@@ -186,7 +193,7 @@ impl Check<'_> {
             if name == CARRY || name == RESERVED {
                 continue;
             }
-            let wallets = self.evidence(meter, Some(name), &boundaries_ms).await?;
+            let wallets = self.evidence(meter, Some(name), boundaries_ms).await?;
             let has_credit = wallets.least_sum < Decimal::ZERO
                 && (tenants.is_carried || self.has_usage(meter, name).await?);
             if has_credit || (wallets.is_carried && wallets.is_unsettled) {
