@@ -26,7 +26,7 @@ def set_free(shop: Shop, setting: str, *names: str) -> None:
 def test_tenants_with_usage_and_no_row_are_named_and_the_others_are_billed(shop: Shop) -> None:
     for tenant in ["acme", "-demo", "trial-1"]:
         shop.post("2025-01-10", 2000, tenant, user="ann")
-    shop.post("2024-03-01", 1, "trial-2", meter="images")
+    shop.post("2024-03-01", 1, "trial-2", meter="images", carry="bag")
     lines = shop.bill("2025-02-01", ROW, status=1)
     assert amounts(lines, "tokens", "quantity") == ["2000 10.00"]
     assert shop.errors.endswith("not billed: -demo, trial-1, trial-2\n")
@@ -39,6 +39,7 @@ def test_tenants_without_billable_usage_need_no_row(shop: Shop) -> None:
     shop.service.http.post("/items", json={"tenant": "ids", "id": 1}).raise_for_status()
     shop.post("2025-01-10", 4000, "running", headcount_reserved="true")
     shop.post("2025-01-10", 0, "cancelled")
+    shop.post("2025-01-01", -5, "carried", carry="in-2025-01-01T00:00:00Z")
     shop.post("2025-01-10", 7, "monitor", meter="latency")
     shop.post("2025-02-02", 7, "new")
     assert len(shop.bill("2025-02-01", ROW)) == 1 and shop.errors == ""

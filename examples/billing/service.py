@@ -10,10 +10,10 @@ import tempfile
 from collections.abc import Callable
 from datetime import datetime
 from decimal import Decimal
-from typing import Optional
+from typing import Any, Optional
 
-# Neither the estimate of an open reservation nor a carried balance is ever billed.
-BILLABLE = ["--where=headcount_reserved:", "--where=carry:"]
+# What `expire --carry` writes into the dimension `carry`. Any other text there is the sender's own.
+CARRY_TAG = re.compile(r"(in|out)-\d{4}-\d\d-\d\dT[\d:.]+Z")
 
 
 def timestamp(text: str) -> datetime:
@@ -34,17 +34,24 @@ def tenants() -> list[str]:
     return [json.loads(line)["tenant"] for line in done.stdout.split("\n") if line]
 
 
+def billable_meters(reading: dict[str, Any]) -> list[str]:
+    """An estimate, a carried balance and a cancelled reservation, which has only zeros, are no usage."""
+    dimensions = reading["dimensions"]
+    is_estimate = reading["revision"] == 0 and dimensions.get("headcount_reserved") == "true"
+    if is_estimate or CARRY_TAG.fullmatch(dimensions.get("carry", "")):
+        return []
+    return [meter for meter, value in reading["values"].items() if Decimal(value) or dimensions]
+
+
 def used_meter(tenant: str, is_wanted: Callable[[str], bool], start: Optional[datetime], end: str) -> Optional[str]:
     """A wanted meter that the tenant used in the period. Reads from the newest reading on, until it finds one."""
     # The start is not a flag, because it may have expired.
     command = ["headcount", "readings", "--format=ndjson", "--order=desc", "--consistency=strong", f"--to={end}"]
     with tempfile.TemporaryFile("w+", encoding="utf-8") as errors:
-        with subprocess.Popen([*command, *BILLABLE, "--", tenant], stdout=subprocess.PIPE, stderr=errors) as listing:
+        with subprocess.Popen([*command, "--", tenant], stdout=subprocess.PIPE, stderr=errors) as listing:
             for reading in map(json.loads, listing.stdout or []):
                 is_earlier = start is not None and timestamp(reading["time"]) < start
-                # A cancelled reservation has only zeros, and no dimensions.
-                used = (meter for meter, value in reading["values"].items() if Decimal(value) or reading["dimensions"])
-                meter = next(filter(is_wanted, used), None)
+                meter = next(filter(is_wanted, billable_meters(reading)), None)
                 if is_earlier or meter:
                     listing.kill()
                     return None if is_earlier else meter
