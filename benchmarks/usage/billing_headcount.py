@@ -107,7 +107,7 @@ class HeadcountBilling:
         subprocess.run([self.program, *arguments], env=environment, stdout=subprocess.DEVNULL, check=True)
 
     def close(self, month: int) -> None:
-        command = ["close", str(BOOKS), "--json", "--by=model"]
+        command = ["close", str(BOOKS), "--json", "--by=model", "--ignore-other-meters"]
         command += [f"--meter={it}" for it in ("input_tokens", "cost", DISTINCT_USERS)]
         command += [f"--from={START + month * MONTH}", f"--to={START + (month + 1) * MONTH}"]
         self.run(*command)

@@ -215,7 +215,7 @@ def closings(options: argparse.Namespace) -> Figures:
                 service.post("/readings", ndjson(LINE, late[1:], seed=LATE_SEED + earlier))
             service.settle()
             period = ["--from", str(START + month * MONTH), "--to", str(START + (month + 1) * MONTH)]
-            flags = ["--meter", "cost", "--meter", "input_tokens", "--by", "model", "--json", *period]
+            flags = ["--meter=cost", "--meter=input_tokens", "--ignore-other-meters", "--by=model", "--json", *period]
             command = [options.program, "close", "books", "--url", f"127.0.0.1:{service.port}", *flags]
             with Path("totals.ndjson").open("w+b") as rows:
                 took.append(seconds(partial(subprocess.run, command, stdout=rows, check=True)))
