@@ -315,7 +315,9 @@ async fn a_backup_that_fails_or_is_interrupted_can_be_restored_and_continued() {
     assert_output(dir, "verify --data-dir mixed", 0, "different backups");
     node.post(&items("asd", 400, 100)).await;
     let told = assert_output(dir, &(back_up(&node) + " --json"), 0, r#""items":500"#);
-    let told: serde_json::Value = serde_json::from_str(&told).expect("JSON");
+    // Standard error follows, and has a line of progress if the backup is slow.
+    let json = told.lines().next().unwrap_or_default();
+    let told: serde_json::Value = serde_json::from_str(json).expect("JSON");
     assert!(told["received_bytes"].as_u64() < told["bytes"].as_u64());
 
     let older = Node::start_in(&dir.join("older"), &["--partitions", "4"]);
